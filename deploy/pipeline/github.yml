@@ -24,6 +24,8 @@ jobs:
     runs-on: self-hosted
     steps:
       - uses: actions/checkout@v4
+        # With the history, the script can refuse a commit that is older than the last published one.
+        with: {fetch-depth: 0}
       - if: github.event_name == 'pull_request'
         shell: bash
         run: ./gateway.sh check gateway | sed 's/^/    /' | tee -a "$GITHUB_STEP_SUMMARY"

@@ -16,6 +16,9 @@ publish:
   rules:
     - if: $CI_COMMIT_BRANCH == "main"
       changes: [gateway/**/*]
+  # With the history, the script can refuse a commit that is older than the last published one.
+  variables:
+    GIT_DEPTH: "0"
   # One publication at a time.
   resource_group: gateway
   # The identity token lasts as long as this timeout, and the script waits for up to three hours.

@@ -140,6 +140,8 @@ fleetDefaults:
     whenQuiet: proceed
     onFailure: roll-back
     approval: false
+    # The Job fails if the rollout has not ended by then, for example because it waits for approval. The rollout goes on.
+    timeoutSeconds: 1500
   # More flags for every publication, such as --variables, or --expect=removed:/old for an intended change.
   publishArgs: []
 

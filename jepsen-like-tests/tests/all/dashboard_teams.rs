@@ -1,9 +1,10 @@
-//! Tests teams in a real browser: a grant, a trial and a publication from the form, the queue, and the filters.
+//! Tests teams in a real browser: a grant, a trial and a publication from the form, its review, and the filters.
 
 use std::path::Path;
 
 use anyhow::Result;
 use jepsen_like_tests::browser::Browser;
+use serde_json::json;
 
 use crate::page::{self, DashboardPage, screenshot_dir};
 use crate::teams::{TestTeam, endpoint};
@@ -66,28 +67,51 @@ async fn run_all_checks(page: &DashboardPage<'_>, dir: &Path, fleet: &TestFleet)
     page.sign_in().await?;
     add_a_team(page, dir).await?;
     try_and_publish_an_edit(page, dir, fleet).await?;
-    page.open("/configuration/teams", "Configuration").await?;
-    page.click("approve-publication").await?;
+    page.open("/configuration/changes", "Configuration").await?;
+    page.click("review-change").await?;
+    page.wait_for_match(
+        "[data-testid=changes]",
+        "GET /users/.*open: no access check",
+    )
+    .await?;
+    page.click("approve-change").await?;
     page.click("confirm").await?;
-    page.wait_for_text("publication-row", "served").await?;
+    page.wait_for_text("review", "served").await?;
+    page.open("/configuration/teams", "Configuration").await?;
+    page.screenshot_and_audit(dir, "teams").await?;
     page.click("roll-back-team").await?;
     page.click("confirm").await?;
-    page.wait_for_text("publications", "reverted").await?;
+    page.wait_for_text("toast", "is rolled back").await?;
+    page.open("/configuration/changes", "Configuration").await?;
+    page.wait_for_text("change-list", "reverted").await?;
     let orders = TestTeam::add(fleet, "orders").await?;
+    let mut endpoints =
+        Vec::from_iter((0..30).map(|index| endpoint(&format!("/orders/{index}"), "/orders/1")));
+    endpoints[29]["extra_config"]["auth/validator"] =
+        json!({"alg": "RS256", "jwk_url": "https://127.0.0.1/keys"});
     orders
         .publish(
             fleet,
-            &[endpoint("/orders/{id}", "/orders/{id}")],
-            "-m Orders",
+            &endpoints,
+            "-m Orders --commit 9fceb02d0ae598e95dc970b74767f19372d61af8",
             0,
         )
         .await?;
-    page.wait_for_text("publication-row", "awaits approval")
+    page.wait_for_text("change-row", "awaits approval").await?;
+    page.screenshot_and_audit(dir, "changes").await?;
+    page.open("/configuration/changes/3", "Change 3").await?;
+    page.wait_for_match(
+        "[data-testid=review]",
+        "9fceb02d.*GET /orders/29.*auth/validator",
+    )
+    .await?;
+    page.screenshot_and_audit(dir, "review").await?;
+    page.click("reject-change").await?;
+    page.paste("rejection-reason", "Only one has a token check")
         .await?;
-    page.screenshot_and_audit(dir, "teams").await?;
-    page.click("cancel-publication").await?;
-    page.click("confirm").await?;
-    page.wait_for_text("publications", "cancelled").await?;
+    page.click("dialog-submit").await?;
+    page.wait_for_text("review", "Only one has a token check")
+        .await?;
 
     page.open("/incidents?team=users", "Incidents").await?;
     page.wait_for_text("incident-row", "team users failed or was reverted")

@@ -2,6 +2,7 @@
 //! current binary runs with its newest feature level disabled. `server/raft/tests/all/formats.rs` checks what a group may write
 //! at each level.
 
+mod changes;
 mod clients;
 mod leadership;
 mod nodes;

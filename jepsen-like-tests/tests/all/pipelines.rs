@@ -84,7 +84,7 @@ async fn a_workflow_checks_publishes_and_outwaits_its_token_while_a_person_revie
         fleet
             .run("rollout approve", 1)
             .await?
-            .contains("`config diff 1 2`")
+            .contains("`queue show p2`")
     );
     fleet.run("rollout approve 1", 0).await?;
     let output = tokio::time::timeout(TIMEOUT, publishing.wait_with_output()).await??;

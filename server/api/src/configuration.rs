@@ -24,6 +24,10 @@ pub struct Published {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub rollout: Option<u64>,
+    /// Id of the change, such as `p7`. Absent below feature level 14.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub change: Option<String>,
 }
 
 /// One thing that a check of a configuration found.
@@ -57,6 +61,10 @@ pub struct Checked {
     pub findings: Vec<Finding>,
     /// The same by kind, each with the number of its places.
     pub summary: Vec<FindingSummary>,
+    /// Absent below feature level 14.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub prediction: Option<crate::Prediction>,
 }
 
 /// One immutable version without its document.
@@ -204,6 +212,10 @@ pub struct ConfigurationChange {
     pub endpoint: Option<String>,
     /// What is different, one line each: `timeout 2s → 3s`, `backend GET /x of http://a added`.
     pub details: Vec<String>,
+    /// Of an endpoint: as it will be, or as it was if it is removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub protection: Option<crate::EndpointProtection>,
 }
 
 /// How something differs.

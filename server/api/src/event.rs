@@ -77,6 +77,7 @@ pub enum EventKind {
     TeamPublicationAdvanced,
     TeamPublicationFailed,
     TeamPublicationReverted,
+    ChangeAdvanced,
     /// Written by a newer manager; `message` still says what happened.
     #[serde(other)]
     Other,

@@ -216,12 +216,16 @@ pub struct IncidentValue {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct IncidentRemedy {
-    /// `roll-back`, `drain`, `restart`, or a rollout's `approve`, `resume`, `abort` or `retry`. Later releases add actions.
+    /// `roll-back`, `drain`, `restart`, `review`, or a rollout's `approve`, `resume`, `abort` or `retry`. Later releases add actions.
     pub action: String,
     /// The text for a button.
     pub label: String,
     /// The version to roll back to.
     pub version: Option<u64>,
+    /// The change to review.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub change: Option<String>,
     /// The same action on the command line.
     pub command: String,
 }

@@ -9,6 +9,7 @@ mod access;
 mod audit;
 mod budget;
 mod bundle_files;
+mod change;
 mod clock;
 mod configuration;
 mod event;
@@ -52,6 +53,10 @@ pub use access::{
 pub use audit::{AuditActor, AuditList, AuditRecord, AuditVerification};
 pub use budget::{Budget, BudgetConfirmation, BudgetPlan, BudgetResource};
 pub use bundle_files::{FileCheck, FileCheckRequest};
+pub use change::{
+    Change, ChangeAction, ChangeList, ChangeReview, EndpointProtection, Owner, Prediction,
+    RemovedEndpoint, Undone,
+};
 pub use clock::{Clock, ClockHold, ClockSet, ManagerClock};
 pub use configuration::{
     ChangeKind, Checked, ConfigurationChange, ConfigurationDiff, Drift, EmbeddedFeatures, Finding,

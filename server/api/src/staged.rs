@@ -50,6 +50,9 @@ pub struct RolloutSummary {
     /// Who has approved the content.
     #[serde(default)]
     pub reviewed_by: Option<String>,
+    /// The ids of the changes that it rolls out.
+    #[serde(default)]
+    pub changes: Vec<String>,
 }
 
 /// A staged rollout with its batches.

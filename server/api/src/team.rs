@@ -73,7 +73,7 @@ pub struct TeamEndpoints {
     pub violations: Vec<String>,
 }
 
-/// Where a team's publication stands.
+/// Where a change stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
@@ -81,10 +81,10 @@ pub enum PublicationStatus {
     AwaitingApproval,
     Queued,
     RollingOut,
-    /// The fleet serves it, or did until the team published again.
+    /// The fleet serves it, or did until its owner's next change.
     Served,
     Failed,
-    /// A later publication of the team replaced it before it served.
+    /// A later change of its owner replaced it before it served.
     Superseded,
     Cancelled,
     /// It served until a rollback.

@@ -9,6 +9,7 @@ use super::{
     access::{api_keys::ApiKeysCommand, limits::LimitsArgs, revocations::RevocationsCommand},
     audit,
     budget::BudgetCommand,
+    changes::QueueArgs,
     client::ApiClient,
     clock, configuration, debug_archive, empty_fleet, events, feature_level,
     fleets::FleetsCommand,
@@ -25,7 +26,7 @@ use super::{
     requests, rollout, secret,
     silences::SilencesCommand,
     stats, status,
-    teams::{TeamsArgs, queue::QueueArgs},
+    teams::TeamsArgs,
     timeline, tokens, watch,
 };
 
@@ -72,7 +73,8 @@ pub enum OperatorCommand {
     /// Give teams their part of a fleet's endpoints
     #[command(alias = "team")]
     Teams(TeamsArgs),
-    /// Follow, approve or cancel teams' publications
+    /// Review, approve, reject, follow or cancel a fleet's changes
+    #[command(alias = "changes")]
     Queue(QueueArgs),
     /// Turn an OpenAPI document into endpoints
     #[command(subcommand)]
@@ -233,6 +235,7 @@ async fn dispatch(
         OperatorCommand::Fleets(command) => command.run(client()?, output).await,
         OperatorCommand::Nodes { command, list } => match command {
             None => list.run(client()?, output).await,
+            Some(nodes::NodesCommand::Probe(probe)) => probe.run(output).await,
             Some(command) => command.run(client()?, output).await,
         },
         OperatorCommand::Config(config) => config.run(client()?, output).await,

@@ -1,6 +1,7 @@
 //! `config …`: versions of a fleet's configuration.
 
 mod check;
+mod commit;
 mod condition;
 mod default_version;
 mod diff_request;
@@ -11,6 +12,7 @@ mod lua_modules;
 mod migrate;
 mod publish;
 mod publish_command;
+mod released_jobs;
 mod removed_endpoints;
 mod source;
 mod template;
@@ -27,6 +29,7 @@ use krakend_settings::parse_duration;
 
 use super::{
     api_path::percent_encode,
+    changes::{ChangeId, undo::UndoRequest},
     client::{ApiClient, ApiRequest},
     fleet_lookup::with_fleet_hint,
     output::OutputFormat,
@@ -41,7 +44,11 @@ use publish::print_report;
 use publish_command::{AdoptNodeConfigArgs, PublishArgs};
 use source::ConfigSourceArgs;
 
-pub use publish::{PostPublishArgs, VersionChanges, format_diff};
+use publish::format_diff;
+
+pub use publish::{
+    PostPublishArgs, VersionChanges, change_heading, format_counts, protection_lines,
+};
 
 #[derive(Subcommand)]
 pub enum ConfigCommand {
@@ -53,22 +60,8 @@ pub enum ConfigCommand {
     /// Publish a node's local configuration to its fleet: a manually edited file, or the node's own configuration if the fleet has
     /// no version yet
     Adopt(AdoptNodeConfigArgs),
-    /// Check a configuration without publishing it
-    Check {
-        /// Configuration file or directory; `-` reads standard input
-        file: PathBuf,
-        /// Fleet to use
-        #[arg(long, default_value = "default")]
-        fleet: String,
-        /// The file has only this team's endpoints
-        #[arg(long)]
-        team: Option<String>,
-        /// Version that your edit started from; fails if the edit would drop a later change
-        #[arg(long, value_name = "VERSION", conflicts_with = "team", value_parser = parse_version)]
-        base: Option<u64>,
-        #[command(flatten)]
-        reading: ConfigSourceArgs,
-    },
+    /// Check a configuration, and say what publishing it with the same flags would do
+    Check(check::CheckArgs),
     /// Send one request through a configuration on a node, without publishing it
     ///
     /// The request reaches the real backends. Exits with 3 if its status is 400 or above, or a backend fails.
@@ -123,7 +116,7 @@ pub enum ConfigCommand {
         #[command(flatten)]
         reading: ConfigSourceArgs,
     },
-    /// Publish an old version's content as a new version
+    /// Undo the last change of a team or of the platform, or return the whole fleet to an old version
     Rollback {
         /// Version number to roll back to [default: the last healthy version; at a terminal, a number is required if the newest
         /// version is healthy]
@@ -134,9 +127,15 @@ pub enum ConfigCommand {
         /// Description to show in the version list
         #[arg(short, long, default_value = "", hide_default_value = true)]
         message: String,
-        /// Restore only this team's previous endpoints
-        #[arg(long, conflicts_with_all = ["to", "override_reason"])]
+        /// Undo only this team's last change
+        #[arg(long, group = "owner", conflicts_with_all = ["to", "override_reason"])]
         team: Option<String>,
+        /// Undo only the platform's last change; the teams' endpoints stay
+        #[arg(long, group = "owner", conflicts_with_all = ["to", "override_reason"])]
+        platform: bool,
+        /// Undo this change, which serves, although it is not its owner's last
+        #[arg(long, value_name = "ID", requires = "owner")]
+        change: Option<ChangeId>,
         /// Roll back even if the newest version is healthy; only needed at a terminal
         #[arg(short, long)]
         yes: bool,
@@ -199,7 +198,7 @@ impl ConfigCommand {
     fn fleet(&self) -> &str {
         match self {
             Self::Publish(PublishArgs { fleet, .. })
-            | Self::Check { fleet, .. }
+            | Self::Check(check::CheckArgs { fleet, .. })
             | Self::Try(trial::TryArgs { fleet, .. })
             | Self::List { fleet, .. }
             | Self::Show { fleet, .. }
@@ -219,29 +218,7 @@ impl ConfigCommand {
             Self::Migrate(migrate) => migrate.run(output),
             Self::Adopt(adopt) => adopt.run(client, output).await,
             Self::Try(trial) => trial.run(client, output).await,
-            Self::Check {
-                file,
-                fleet,
-                team,
-                base,
-                reading,
-            } => {
-                ensure_team_exists(client, &fleet, team.as_deref()).await?;
-                let source = reading.read(client, &file, &fleet, output).await?;
-                if team.is_some() {
-                    // The manager checks the specs against the grant.
-                    source.store_reviewable(client, &fleet).await?;
-                }
-                source.check_files(client, &fleet, output).await?;
-                let request = check::ConfigCheckRequest {
-                    file: &file,
-                    fleet: &fleet,
-                    team: team.as_deref(),
-                    base,
-                    allow_warnings: reading.allow_warnings,
-                };
-                request.send(client, source.document, output).await
-            }
+            Self::Check(check) => check.run(client, output).await,
             Self::List {
                 fleet,
                 before,
@@ -319,19 +296,21 @@ impl ConfigCommand {
                 Ok(())
             }
             Self::Rollback {
-                team: Some(team),
+                team,
+                platform,
+                change,
                 fleet,
                 message,
                 after,
                 ..
-            } => {
-                let team = TeamClient {
-                    client,
+            } if platform || team.is_some() => {
+                let request = UndoRequest {
                     fleet: &fleet,
-                    team: &team,
-                    output,
+                    team: team.as_deref(),
+                    change,
+                    message,
                 };
-                team.roll_back(&message, after).await
+                request.run(client, after, output).await
             }
             Self::Export {
                 team: Some(team),
@@ -350,11 +329,11 @@ impl ConfigCommand {
             Self::Rollback {
                 to,
                 fleet,
-                team: None,
                 message,
                 yes,
                 policy_override,
                 after,
+                ..
             } => {
                 let to = match to {
                     Some(to) => to,

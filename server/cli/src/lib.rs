@@ -7,6 +7,7 @@ mod access;
 mod api_path;
 mod audit;
 mod budget;
+mod changes;
 pub mod client;
 mod clock;
 pub mod command_line;

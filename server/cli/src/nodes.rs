@@ -3,6 +3,7 @@
 mod details;
 mod labels;
 pub mod list;
+mod probe;
 mod remove;
 
 use std::time::Duration;
@@ -71,6 +72,10 @@ pub enum NodesCommand {
     },
     /// Remove nodes and free their seats; a node that is still running rejoins if a seat is free
     Remove(RemoveNodesArgs),
+    /// Wait until a node is ready, by asking the node instead of the managers
+    ///
+    /// Exits with 0 when it is ready, 3 if it is not and refuses its version, and 4 on timeout.
+    Probe(probe::ProbeArgs),
     /// Show recent log lines of a node and its gateway
     Log {
         /// Node name, id or id prefix
@@ -83,6 +88,7 @@ pub enum NodesCommand {
 impl NodesCommand {
     pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         match self {
+            Self::Probe(probe) => probe.run(output).await,
             Self::List(list) => list.run(client, output).await,
             Self::Show { node, watch } => {
                 watch

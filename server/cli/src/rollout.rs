@@ -100,7 +100,7 @@ pub struct ContinueRolloutArgs {
 
 #[derive(clap::Args)]
 pub struct RolloutSelector {
-    /// Rollout number, as shown by `rollout list` [default: the fleet's newest]
+    /// Rollout number, as shown by `rollout list` [default: the one under way, or else the newest]
     id: Option<u64>,
     /// Fleet to use
     #[arg(long, default_value = "default")]

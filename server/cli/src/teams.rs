@@ -1,7 +1,6 @@
 //! `teams …`: the teams that share a fleet, and their grants.
 
 pub mod publish;
-pub mod queue;
 
 use anyhow::{Context, bail, ensure};
 use http::StatusCode;

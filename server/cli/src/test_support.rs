@@ -44,6 +44,7 @@ pub fn summary(phase: api::RolloutPhase, actions: &[api::RolloutAction]) -> api:
     api::RolloutSummary {
         awaits_review: false,
         reviewed_by: None,
+        changes: Vec::new(),
         blocking_nodes: Vec::new(),
         not_judged: false,
         notes: Vec::new(),

@@ -2,6 +2,7 @@
 
 mod levels;
 mod payloads;
+mod wrappers;
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -416,58 +417,8 @@ pub enum Command {
         fleet: FleetName,
         command: Box<crate::TeamCommand>,
     },
-}
-
-impl Command {
-    /// Whether an operator sets the state's time with this command. Its timestamp is then accepted however far ahead it is.
-    pub(crate) fn sets_clock(&self) -> bool {
-        match self {
-            Self::ConfirmClock { .. } | Self::ResetClock { .. } | Self::BeginEpoch(_) => true,
-            Self::Idempotent { command, .. } | Self::Audited { command, .. } => {
-                command.sets_clock()
-            }
-            _ => false,
-        }
-    }
-
-    /// Returns the publication, if this is any of the publishing commands.
-    pub fn publication(&self) -> Option<&VersionPublication> {
-        match self.without_judge_options() {
-            Self::Publish(publication)
-            | Self::PublishUpload { publication, .. }
-            | Self::PublishWith { publication, .. } => Some(publication),
-            _ => None,
-        }
-    }
-
-    /// Like [`Self::unwrapped`], but also strips the `WithJudgeOptions` wrapper.
-    pub fn without_judge_options(&self) -> &Self {
-        match self.unwrapped() {
-            Self::WithJudgeOptions { command, .. } => command.unwrapped(),
-            command => command,
-        }
-    }
-
-    /// Wraps the command in `WithJudgeOptions`, unless the options are the defaults. The wrapper is avoided where possible,
-    /// because it needs a higher feature level.
-    pub fn with_judge_options(self, options: JudgeOptions) -> Self {
-        if options == JudgeOptions::default() {
-            return self;
-        }
-        Self::WithJudgeOptions {
-            options: Box::new(options),
-            command: Box::new(self),
-        }
-    }
-
-    /// Returns the inner command, without the wrappers that describe its request.
-    pub fn unwrapped(&self) -> &Self {
-        match self {
-            Self::Idempotent { command, .. }
-            | Self::Audited { command, .. }
-            | Self::Conditional { command, .. }
-            | Self::Overriding { command, .. } => command.unwrapped(),
-            command => command,
-        }
-    }
+    Change {
+        fleet: FleetName,
+        command: Box<crate::ChangeCommand>,
+    },
 }

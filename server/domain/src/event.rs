@@ -108,4 +108,6 @@ pub enum EventKind {
     TeamPublicationAdvanced,
     TeamPublicationFailed,
     TeamPublicationReverted,
+    /// A change of the platform began or ceased to wait.
+    ChangeAdvanced,
 }

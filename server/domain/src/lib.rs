@@ -37,6 +37,7 @@ mod serving;
 mod sketch;
 mod state;
 mod statistics;
+mod table;
 mod team;
 #[cfg(test)]
 mod test_support;
@@ -64,8 +65,10 @@ pub use budget::{
     StateBudget, VoterCapacity, plan_budget,
 };
 pub use change::{
-    ChangeContent, ChangeEffect, ChangeId, ChangeKind, ChangeReceipt, ChangeRequest, Commit,
-    ContentDigests, Owner, Repetition,
+    Approval, CHANGE_LEVEL, Change, ChangeCommand, ChangeContent, ChangeEffect, ChangeId,
+    ChangeKind, ChangeReceipt, ChangeRequest, ChangeStatus, Commit, ComposedVersion,
+    ContentDigests, Decision, Owner, Proposal, QueueBlocker, QueueStep, Repetition, Rules,
+    STALL_TIMEOUT_MS, Submitter, TeamContent, UndoTarget,
 };
 pub use clock::{
     ClockAdvance, ClockHold, ClockRecord, ClockVerdict, MAX_JUMP_MS, MAX_OFFSET_MS, advance_time,
@@ -152,9 +155,8 @@ pub use statistics::{
     WindowKey,
 };
 pub use team::{
-    ComposedVersion, MAX_TEAMS_PER_FLEET, QueueBlocker, QueueStep, STALL_TIMEOUT_MS, TEAM_LEVEL,
-    Team, TeamCommand, TeamContent, TeamMemberships, TeamPublication, TeamPublicationStatus,
-    TeamRollback, TeamSubmission, is_under,
+    MAX_TEAMS_PER_FLEET, TEAM_LEVEL, Team, TeamCommand, TeamMemberships, TeamRollback,
+    TeamSubmission, is_under,
 };
 pub use token::{JoinRole, JoinTokenRecord, TokenRecord, TokenRole, TokenScope};
 pub use topic::{TopicChanges, WatchTopic};

@@ -78,6 +78,7 @@ pub enum CommandOutput {
     TeamPublication {
         id: u64,
     },
+    Change(crate::ChangeReceipt),
 }
 
 /// A rejection of a command that the caller can act on. The state is unchanged.
@@ -228,12 +229,12 @@ pub enum CommandError {
     #[error("{0}")]
     TeamState(String),
     #[error(
-        "there is no publication {0}: `krakend-cluster-manager queue --all` lists those that are retained"
+        "there is no change {0}: `krakend-cluster-manager queue --all` lists those that are retained"
     )]
-    NoSuchTeamPublication(u64),
-    /// Holds the description of the earlier publication.
-    #[error("these endpoints were published before, and {0}; correct them, or pass `--retry`")]
-    FailedTeamContent(String),
+    NoSuchTeamChange(u64),
+    /// Holds the description of the earlier change.
+    #[error("this content was published before, and {0}; correct it, or pass `--retry`")]
+    BarredContent(String),
     /// Unlike [`Self::Frozen`], this offers no `--now`, because a team cannot skip the queue.
     #[error("{by} froze fleet {fleet}{}: publish again after the freeze", parenthesized(.reason))]
     FrozenForTeams {
@@ -241,9 +242,22 @@ pub enum CommandError {
         by: String,
         reason: String,
     },
+    #[error(
+        "there is no change p{0}: `krakend-cluster-manager queue --all` lists those that are retained"
+    )]
+    NoSuchPlatformChange(u64),
+    #[error("another job has published the commit {last} meanwhile: compare yours with that one")]
+    StaleCommit { last: String },
 }
 
 impl CommandError {
+    pub(crate) fn without_advice_to_skip(self) -> Self {
+        match self {
+            Self::Frozen { fleet, by, reason } => Self::FrozenForTeams { fleet, by, reason },
+            other => other,
+        }
+    }
+
     /// Whether a version was composed from a state that has changed since. That is no answer to the
     /// caller's request: the manager composes it again.
     pub fn is_stale_composition(&self) -> bool {

@@ -123,9 +123,13 @@ pub enum RecordKey {
     DestinationRouting(String),
     Team(FleetName, String),
     TeamQueue(FleetName),
-    TeamPublication(FleetName, u64),
+    TeamChange(FleetName, u64),
     /// The teams' publications that a version holds.
     VersionTeams(FleetName, u64),
+    /// This and the following records exist from feature level 14 on.
+    PlatformChange(FleetName, u64),
+    Owner(FleetName, crate::Owner),
+    ChangeCounters(FleetName),
 }
 
 /// A persisted record that cannot be read.
@@ -150,7 +154,8 @@ pub enum RecordDecodeError {
     NewerLevel(u32),
 }
 
-/// The format version of record values. A value consists of this byte followed by postcard data.
+/// A value consists of its format version followed by postcard data. This is the version of every
+/// kind that is in no [`crate::table::Table`].
 const FORMAT_VERSION: u8 = 1;
 
 impl RecordKey {
@@ -233,7 +238,10 @@ impl RecordKey {
             Self::DestinationRouting(_) => "routing of a destination",
             Self::Team(..) => "team",
             Self::TeamQueue(_) => "queue of teams",
-            Self::TeamPublication(..) => "team's publication",
+            Self::TeamChange(..) => "team's publication",
+            Self::PlatformChange(..) => "platform's change",
+            Self::Owner(..) => "owner",
+            Self::ChangeCounters(_) => "counters of changes",
             Self::VersionTeams(..) => "version's teams",
             Self::TrailRecord(..) => "audited request",
             Self::TrailAnchor(_) => "anchor of audited requests",
@@ -255,7 +263,11 @@ impl RecordKey {
 }
 
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    let mut out = vec![FORMAT_VERSION];
+    encode_format(FORMAT_VERSION, value)
+}
+
+pub(crate) fn encode_format<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
+    let mut out = vec![version];
     // Serialising these types into memory cannot fail. If it did, decoding would reject the empty value.
     if let Ok(bytes) = postcard::to_stdvec(value) {
         out.extend(bytes);
@@ -267,8 +279,16 @@ pub(crate) fn decode<'a, T: Deserialize<'a>>(
     key: &RecordKey,
     bytes: &'a [u8],
 ) -> Result<T, RecordDecodeError> {
+    decode_format(FORMAT_VERSION, key, bytes)
+}
+
+pub(crate) fn decode_format<'a, T: Deserialize<'a>>(
+    version: u8,
+    key: &RecordKey,
+    bytes: &'a [u8],
+) -> Result<T, RecordDecodeError> {
     match bytes.split_first() {
-        Some((&FORMAT_VERSION, rest)) => {
+        Some((&found, rest)) if found == version => {
             postcard::from_bytes(rest).map_err(|error| RecordDecodeError::Value {
                 key: key.clone(),
                 reason: error.to_string(),
@@ -277,7 +297,7 @@ pub(crate) fn decode<'a, T: Deserialize<'a>>(
         Some((&found, _)) => Err(RecordDecodeError::Newer {
             key: key.clone(),
             found,
-            newest: FORMAT_VERSION,
+            newest: version,
         }),
         None => Err(RecordDecodeError::Value {
             key: key.clone(),

@@ -88,9 +88,9 @@ impl ClusterState {
                 encode(&(self.serving_version(fleet), newest, teams))
             }
             ResourceKey::TeamEndpoints(fleet, name) => {
-                let newest = self.newest_publication(fleet, name);
+                let newest = self.newest_change(fleet, &crate::Owner::Team(name.clone()));
                 encode(&(
-                    newest.map(|publication| publication.id),
+                    newest.map(|change| change.id.number()),
                     self.team(fleet, name),
                 ))
             }

@@ -66,7 +66,9 @@ impl WatchTopic {
             | RecordKey::Enforcement(_)
             | RecordKey::RolloutReview(..)
             | RecordKey::Team(..)
-            | RecordKey::TeamPublication(..)
+            | RecordKey::TeamChange(..)
+            | RecordKey::PlatformChange(..)
+            | RecordKey::Owner(..)
             | RecordKey::Rollout(..) => Some(Self::Fleets),
             RecordKey::Version(..) | RecordKey::VersionHistory(..) => Some(Self::Versions),
             RecordKey::License | RecordKey::LicenseNotes => Some(Self::License),
@@ -109,6 +111,7 @@ impl WatchTopic {
             | RecordKey::File(..)
             | RecordKey::Bundle(..)
             | RecordKey::TeamQueue(_)
+            | RecordKey::ChangeCounters(_)
             | RecordKey::VersionTeams(..)
             | RecordKey::Changes => None,
         }

@@ -1,11 +1,14 @@
 //! The stored record of a published configuration version.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::{Digest, FleetName, Millis};
+use crate::table::Record;
+use crate::{ChangeId, Digest, FleetName, Millis, Owner, RecordKey, VersionHistory};
 
-/// One immutable configuration version of a fleet.
+/// One version of a fleet's configuration. Its content never changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VersionRecord {
     pub fleet: FleetName,
@@ -23,6 +26,22 @@ pub struct VersionRecord {
     ///
     /// Empty if the document has been pruned; a real document is never empty.
     pub body: Bytes,
+    /// `None` for a version from below [`crate::SERVING_LEVEL`].
+    pub history: Option<VersionHistory>,
+    /// The digests of its bundle's files, or `None` for a plain document.
+    pub files: Option<Vec<Digest>>,
+    /// The change that each owner's part comes from. A team that has only adopted endpoints has none.
+    pub parts: BTreeMap<Owner, ChangeId>,
+    /// The teams whose changes made this version. Empty if the platform's did.
+    pub teams: Vec<String>,
+}
+
+impl Record for VersionRecord {
+    type Id = u64;
+
+    fn key(fleet: &FleetName, number: &u64) -> RecordKey {
+        RecordKey::Version(fleet.clone(), *number)
+    }
 }
 
 impl VersionRecord {

@@ -165,6 +165,10 @@ mod tests {
             published_ms: 0,
             size_bytes: document.len() as u64,
             body: compress(document.as_bytes()).expect("compressed").into(),
+            history: None,
+            files: None,
+            parts: Default::default(),
+            teams: Vec::new(),
         }
     }
 

@@ -356,7 +356,7 @@ impl OrderApplier {
         new_engine: Option<EngineKind>,
     ) -> Result<AppliedConfig, ApplyError> {
         let _guard = self.change_lock.lock().await;
-        let resolved = self.bundles.resolved_version(document)?;
+        let resolved = self.resolve_next(document)?;
         let engine = new_engine.unwrap_or_else(|| self.runtime.kind().engine());
         self.require_enforcement(engine, &resolved).await?;
         self.runtime.check_files(engine, resolved.document())?;

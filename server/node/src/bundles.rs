@@ -1,5 +1,7 @@
 //! Resolves configuration bundles on this machine: caches their files, and fills in their variables and secrets.
 
+mod retained_secrets;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,8 +9,9 @@ use std::sync::Arc;
 use krakend_bundle::files::StoredSources;
 use krakend_bundle::{
     BundleManifest, FileRef, NodeEnvironment, NodeRendering, ReferenceKind, ResolvedDocument,
-    RestoreReferencesError, TemplateLayout, TemplateRecord, TestSpec, VariableReference,
-    VariableValue, is_reserved_variable, is_secret_variable, is_trivial_value, resolve,
+    RestoreReferencesError, TEAM_SPECS_DIR, TemplateLayout, TemplateRecord, TestSpec,
+    VariableReference, VariableValue, is_reserved_variable, is_secret_variable, is_trivial_value,
+    resolve,
 };
 use krakend_proto::node::node_service_client::NodeServiceClient;
 use tonic::transport::Channel;
@@ -20,6 +23,8 @@ use crate::runtime::{ConfigOverrides, ConfigRefusedError};
 use crate::settings::NodeSettings;
 use crate::{disk, flexible, ineffective, keyed_digest};
 
+use retained_secrets::RetainedSecrets;
+
 const MAX_VALUE_BYTES: u64 = 1 << 20;
 
 /// Caches the files of bundles, and resolves versions with this node's variables and secrets.
@@ -30,6 +35,7 @@ pub struct BundleResolver {
     secrets_dir: Option<PathBuf>,
     krakend_bin: Option<PathBuf>,
     overrides: ConfigOverrides,
+    retained: RetainedSecrets,
 }
 
 /// A version with this node's values filled in, ready to be passed to the gateway.
@@ -111,6 +117,7 @@ impl BundleResolver {
             secrets_dir: settings.secrets_dir.clone(),
             krakend_bin: settings.krakend_bin.clone(),
             overrides,
+            retained: RetainedSecrets::default(),
         }
     }
 
@@ -162,6 +169,41 @@ impl BundleResolver {
             disk::write(&self.file_path(name, file), &content)?;
         }
         Ok(())
+    }
+
+    /// Like [`Self::resolved_version`], for a version that follows the `served` one.
+    pub fn resolved_successor(
+        &self,
+        document: &Arc<Vec<u8>>,
+        served: Option<&ResolvedVersion>,
+    ) -> Result<ResolvedVersion, ConfigRefusedError> {
+        let refusal = match self.resolved_version(document) {
+            Ok(resolved) => return Ok(resolved),
+            Err(refusal) => refusal,
+        };
+        let Some(ResolvedVersion {
+            published,
+            resolved: Some(served),
+            ..
+        }) = served
+        else {
+            return Err(refusal);
+        };
+        let retained = disk::run_blocking(|| {
+            RetainedSecrets::between(published, &served.secret_values, document)
+        });
+        if retained.0.is_empty() {
+            return Err(refusal);
+        }
+        let resolved = Self {
+            retained,
+            ..self.clone()
+        }
+        .resolved_version(document)?;
+        tracing::warn!(
+            "unchanged endpoints keep the secrets that they serve with, but this node could not start again: {refusal}"
+        );
+        Ok(resolved)
     }
 
     /// Resolves the document with the current values of this node's variables and secrets.
@@ -292,10 +334,20 @@ impl BundleResolver {
     }
 
     /// Returns the version's test specs with their names. Like the document, they may reference variables and secrets.
-    pub fn specs(&self, document: &[u8]) -> Result<Vec<(String, TestSpec)>, ConfigRefusedError> {
-        let manifest = BundleManifest::from_document(document)
+    pub fn specs(
+        &self,
+        document: &[u8],
+        served: Option<&ResolvedVersion>,
+    ) -> Result<Vec<(String, TestSpec)>, ConfigRefusedError> {
+        let mut manifest = BundleManifest::from_document(document)
             .map_err(refusal)?
             .unwrap_or_default();
+        // A restart or a change of the engine is the platform's, which no team's backend may fail.
+        if served.is_some_and(|served| **served.published == *document) {
+            manifest
+                .specs
+                .retain(|name, _| !name.starts_with(TEAM_SPECS_DIR));
+        }
         let specs = manifest.specs.iter().map(|(name, file)| {
             let spec_refusal = |reason: String| refusal(format!("{name}: {reason}"));
             let text = self
@@ -400,7 +452,10 @@ impl NodeEnvironment for BundleResolver {
                 value,
             }));
         }
-        let value = self.environment(name).filter(|it| !it.is_empty());
+        let mut value = self.environment(name).filter(|it| !it.is_empty());
+        if is_secret && value.is_none() {
+            value = self.retained.0.get(name).cloned();
+        }
         Ok(value.map(|value| VariableValue {
             is_secret: (is_secret || is_secret_variable(name)) && !is_trivial_value(&value),
             value,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use krakend_bundle::{FileRef, TestSpec};
 use krakend_document::{endpoint_key, member, route};
-use krakend_domain::{ClusterState, CommandError, Digest, FleetName, TeamPublication};
+use krakend_domain::{Change, ChangeKind, ClusterState, CommandError, Digest, FleetName, Owner};
 use krakend_gateway::{ConfigReport, Finding, FindingSeverity};
 use krakend_teams::{
     Composition, CompositionError, GrantChecker, TeamEndpoints, Violation, bypassed_routes,
@@ -13,7 +13,7 @@ use krakend_teams::{
 use serde_json::Value;
 
 use super::{AdmissionContext, AdmissionError, PublishError};
-use crate::document::{DocumentError, MAX_UNPACKED_BYTES, raw_document};
+use crate::document::{DocumentError, MAX_UNPACKED_BYTES, digest_of, raw_document};
 
 /// Its methods parse whole documents, so they belong on the blocking pool.
 #[derive(Clone)]
@@ -69,8 +69,11 @@ impl FleetComposer {
 
     /// The endpoints that an edit starts from: those of the team's pending publication, if it has one.
     pub fn newest_endpoints(&self, team: &str) -> Result<TeamEndpoints, ComposeError> {
-        match self.state.pending_publication(&self.fleet, team) {
-            Some(publication) => Ok(pending_endpoints(publication)?),
+        match self
+            .state
+            .pending_change(&self.fleet, &Owner::Team(team.into()))
+        {
+            Some(change) => Ok(pending_endpoints(change)?),
             None => self.endpoints_in(self.serving_version(), team),
         }
     }
@@ -89,20 +92,6 @@ impl FleetComposer {
             !endpoints.is_some_and(|endpoints| endpoints.has_same_endpoints(served))
         });
         Ok(differing.map(|(name, _)| name.clone()).collect())
-    }
-
-    /// This version, with the serving endpoints of the teams that have rolled back since.
-    pub fn resumed(&self, number: u64) -> Result<Bytes, ComposeError> {
-        let serving = self.serving()?;
-        let mut composition = self.split_version(number)?;
-        for later in number + 1..=self.serving_version() {
-            for team in self.state.teams_changed_by(&self.fleet, later) {
-                if let Some(endpoints) = serving.team(team) {
-                    composition.replace(team, endpoints.clone());
-                }
-            }
-        }
-        Ok(composition.into_document().into())
     }
 
     /// Names the teams' open endpoints that get requests of the platform's protected routes.
@@ -132,7 +121,7 @@ impl FleetComposer {
         Ok(self.split(&self.document(number)?)?)
     }
 
-    fn document(&self, number: u64) -> Result<Vec<u8>, ComposeError> {
+    pub(crate) fn document(&self, number: u64) -> Result<Vec<u8>, ComposeError> {
         match self.state.version(&self.fleet, number) {
             Some(version) => Ok(raw_document(version)?),
             None if number == 0 => Err(ComposeError::NoVersion(self.fleet.clone())),
@@ -188,6 +177,95 @@ impl FleetComposer {
         })
     }
 
+    /// The platform's part of a version, with the teams' endpoints that serve now.
+    pub fn platform_part_of(&self, number: u64) -> Result<Bytes, ComposeError> {
+        let document = Bytes::from(self.document(number)?);
+        if !self.state.has_teams(&self.fleet) {
+            return Ok(document);
+        }
+        Ok(self.with_teams(&document, self.serving_version())?.document)
+    }
+
+    /// What the fleet would serve if this pending change of the platform started now.
+    pub fn document_of(&self, change: &Change) -> Result<Bytes, ComposeError> {
+        let number = change.version.unwrap_or(self.serving_version());
+        match change.request.kind {
+            ChangeKind::Publish(_) => self.with_later_teams(number),
+            _ => Ok(self.document(number)?.into()),
+        }
+    }
+
+    /// Like [`Self::platform_part_of`], but keeps what the version has changed under the prefixes of
+    /// a team that was added after it, until that team publishes.
+    fn with_later_teams(&self, number: u64) -> Result<Bytes, ComposeError> {
+        let Self { state, fleet } = self;
+        let document = self.platform_part_of(number)?;
+        if !state.has_teams(fleet) {
+            return Ok(document);
+        }
+        let (Ok(base), Ok(own)) = (
+            self.split_version(state.replaced_version(fleet, number)),
+            self.split_version(number),
+        ) else {
+            return Ok(document);
+        };
+        let mut composition = self.split(&document)?;
+        let mut has_later_team = false;
+        for (team, endpoints) in own.teams() {
+            let is_changed = !base
+                .team(team)
+                .is_some_and(|before| before.has_same_endpoints(endpoints));
+            if is_changed
+                && state
+                    .serving_change(fleet, &Owner::Team(team.clone()))
+                    .is_none()
+            {
+                composition.replace(team, endpoints.clone());
+                has_later_team = true;
+            }
+        }
+        if !has_later_team {
+            return Ok(document);
+        }
+        Ok(composition.into_document().into())
+    }
+
+    /// The digest of what a document has outside the teams' prefixes.
+    pub fn platform_digest(&self, document: &[u8]) -> Result<Digest, DocumentError> {
+        match self.split(document) {
+            Ok(parts)
+                if parts
+                    .teams()
+                    .values()
+                    .any(|part| !part.endpoints.is_empty()) =>
+            {
+                digest_of(
+                    &parts
+                        .with_platform("", TeamEndpoints::default())
+                        .into_document(),
+                )
+            }
+            _ => digest_of(document),
+        }
+    }
+
+    /// Says whose endpoint each finding is about, because positions in a composed document mean
+    /// nothing to anybody.
+    pub fn name_owners(&self, report: ConfigReport, composed: &[u8]) -> ConfigReport {
+        let endpoints = endpoints_of(composed);
+        report.filter_map(|mut finding| {
+            let index = split_endpoint_pointer(&finding.pointer).map(|(index, _)| index);
+            if let Some(endpoint) = index.and_then(|index| endpoints.get(index)) {
+                let team = self
+                    .state
+                    .team_of_path(&self.fleet, &endpoint_key(endpoint).0);
+                let owner = Owner::from(team.cloned());
+                finding.message = format!("{} of {owner}: {}", route(endpoint), finding.message);
+            }
+            Some(finding)
+        })
+    }
+
     /// Checks a team's endpoints against its grant, and those of its specs that are stored.
     pub fn violations(
         &self,
@@ -213,9 +291,9 @@ impl FleetComposer {
     }
 }
 
-/// The endpoints of a publication that is pending.
-pub fn pending_endpoints(publication: &TeamPublication) -> Result<TeamEndpoints, DocumentError> {
-    let text = zstd::bulk::decompress(&publication.content.body, MAX_UNPACKED_BYTES);
+/// The endpoints of a team's pending change.
+pub fn pending_endpoints(change: &Change) -> Result<TeamEndpoints, DocumentError> {
+    let text = zstd::bulk::decompress(&change.endpoints.body, MAX_UNPACKED_BYTES);
     serde_json::from_slice(&text.map_err(DocumentError::Compression)?)
         .map_err(|error| DocumentError::Manifest(error.to_string()))
 }

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use krakend_domain::{
-    ClusterState, Command, CommandOutput, Digest, FleetName, Millis, ResourceKey,
+    ClusterState, Command, CommandOutput, Digest, FleetName, Millis, ResourceKey, Submitter,
 };
 use krakend_gateway::KrakendCheckResult;
 use uuid::Uuid;
@@ -37,6 +37,9 @@ pub trait AdmissionContext {
     fn has_room_for(&self, document: &[u8]) -> bool;
 
     fn now_ms(&self) -> Millis;
+
+    /// The caller, as the state machine would see it.
+    fn submitter(&self, state: &ClusterState, fleet: &FleetName) -> Submitter;
 }
 
 /// The write access that is needed to publish a document.

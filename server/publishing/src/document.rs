@@ -65,6 +65,16 @@ pub fn canonical_digest(value: &serde_json::Value) -> Result<Digest, DocumentErr
     Ok(Digest(sha2::Sha256::digest(canonical).into()))
 }
 
+/// The [`canonical_digest`] of a JSON text.
+pub fn digest_of(text: &[u8]) -> Result<Digest, DocumentError> {
+    canonical_digest(&parse_text(text)?)
+}
+
+pub fn parse_text(text: &[u8]) -> Result<serde_json::Value, DocumentError> {
+    let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text);
+    serde_json::from_slice(text).map_err(DocumentError::Canonicalization)
+}
+
 pub fn parse_document(version: &VersionRecord) -> Result<serde_json::Value, DocumentError> {
     serde_json::from_slice(&raw_document(version)?)
         .map_err(|error| damaged_version_error(version, &error.to_string()))

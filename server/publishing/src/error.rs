@@ -76,6 +76,10 @@ pub enum AdmissionError {
         "a publication, a rollback or another prefix has changed the endpoints that you started from{0}: export them again, merge your edit, and name the new base"
     )]
     StaleBase(String),
+    #[error(
+        "teams share their rollouts, so only the fleet's policy and thresholds apply: leave out those options"
+    )]
+    SharedRollout,
     #[error(transparent)]
     Declaration(#[from] krakend_teams::DeclarationError),
     #[error("fleet {fleet} has no version {number}")]

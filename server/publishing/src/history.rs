@@ -132,7 +132,14 @@ impl FleetHistory<'_> {
         let base = self.digests(base)?;
         let later = self.digests(version)?;
         let changed = base.differences(&later).into_iter();
-        let missing = changed.filter(|part| !edit.agrees_on(&later, part));
+        // The edit has the teams' endpoints that serve, which may be newer.
+        let is_own = |part: &DocumentPart| match part {
+            DocumentPart::Endpoint { path, .. } => {
+                self.state.team_of_path(self.fleet, path).is_none()
+            }
+            _ => true,
+        };
+        let missing = changed.filter(|part| is_own(part) && !edit.agrees_on(&later, part));
         Ok(missing
             .map(|part| base.describe_change(&later, &part))
             .collect())
@@ -140,7 +147,7 @@ impl FleetHistory<'_> {
 
     /// An interrupted batch of teams is queued again, so it loses nothing.
     fn unfinished_rollout(&self) -> Option<&Arc<Rollout>> {
-        self.state.latest_rollout(self.fleet).filter(|rollout| {
+        self.state.rollouts(self.fleet).find(|rollout| {
             !rollout.is_finished()
                 && rollout.version != rollout.from
                 && !self.state.is_team_version(self.fleet, rollout.version)

@@ -1,13 +1,19 @@
-//! Publishing as the releases up to feature level 13 do it.
+//! Publishing as the releases up to feature level 13 do it. This module is frozen.
 
+use std::sync::Arc;
+
+use bytes::Bytes;
 use krakend_domain::{
-    ChangeContent, ChangeEffect, ChangeId, ChangeKind, ChangeReceipt, ChangeRequest, ClusterState,
-    Command, CommandError, CommandOutput, ComposedVersion, Digest, FleetName, NodeState, Owner,
-    ROLLOUT_LEVEL, Repetition, RolloutOptions, TeamCommand, TeamRollback, TeamSubmission,
-    VersionRecord,
+    Change, ChangeCommand, ChangeContent, ChangeEffect, ChangeId, ChangeKind, ChangeReceipt,
+    ChangeRequest, ClusterState, Command, CommandError, CommandOutput, ComposedVersion, Decision,
+    Digest, FleetName, NodeState, Owner, ROLLOUT_LEVEL, Repetition, RolloutOptions, TeamCommand,
+    TeamRollback, TeamSubmission, VersionRecord,
 };
 
-use crate::{AdmissionContext, AdmissionError, PublishError, submission::Submission};
+use crate::{
+    AdmissionError, ComposeError, FleetComposer, PublishError, document,
+    submission::{Submission, new_version},
+};
 
 /// Translates a change into the command of a released level.
 pub fn command(
@@ -116,45 +122,128 @@ pub fn unchanged(
     }
 }
 
-/// Why the content is refused without other options, if it is.
-pub fn bar(state: &ClusterState, submission: &Submission) -> Option<CommandError> {
+/// Predicts as much as those releases do: whether the content is unchanged, or barred.
+pub fn decide(state: &ClusterState, submission: &Submission) -> Result<Decision, CommandError> {
+    if let Some(receipt) = unchanged_in(state, submission) {
+        return Ok(Decision::Unchanged(receipt));
+    }
     let Submission { fleet, request, .. } = submission;
     let digest = request.digests.part;
-    match request.kind.owner() {
-        Owner::Platform => {
-            state.rejection_of_failed_content(fleet, digest, &request.judge.expected)
+    let owner = request.kind.owner();
+    let mut own = state.changes_of(fleet, owner);
+    let rejection = match own.find(|earlier| earlier.request.digests.part == digest) {
+        Some(earlier) if state.is_barred(fleet, earlier) => {
+            Some(CommandError::BarredContent(earlier.describe()))
         }
-        Owner::Team(team) => {
-            let earlier = state.barring_publication(fleet, team, digest)?;
-            Some(CommandError::FailedTeamContent(earlier.describe()))
-        }
-    }
+        _ => match &submission.content {
+            ChangeContent::Document(version) => state.rejection_of_failed_content(
+                fleet,
+                version.publication.digest,
+                &request.judge.expected,
+            ),
+            _ => None,
+        },
+    };
+    rejection.map_or(Ok(Decision::RollOut), Err)
 }
 
-/// Returns the receipt if the fleet is already meant to serve this content.
-pub async fn find_unchanged<C: AdmissionContext>(
-    context: &C,
-    submission: &Submission,
-) -> Result<Option<ChangeReceipt>, PublishError<C::Error>> {
-    let repeats_parent = matches!(
-        &submission.content,
-        ChangeContent::Document(version)
-            if version.publication.parent == Some(version.publication.digest)
-    );
-    // Most publications are new, and should not pay for a linearizable read.
-    if !repeats_parent && context.inspect(|state| unchanged_in(state, submission).is_none()) {
-        return Ok(None);
+/// Only a team can undo, and it always goes back from its serving publication.
+pub fn undo_target<E>(
+    state: &ClusterState,
+    fleet: &FleetName,
+    kind: &ChangeKind,
+) -> Result<u64, PublishError<E>> {
+    let owner = kind.owner();
+    if let ChangeKind::Undo(_, Some(named)) = kind
+        && state.serving_change(fleet, owner).map(|serving| serving.id) != Some(*named)
+    {
+        return Err(AdmissionError::ChangeLevel("naming the change to roll back").into());
     }
-    let state = Box::pin(context.latest_state()).await?;
-    Ok(unchanged_in(&state, submission))
+    let Owner::Team(team) = owner else {
+        return Err(AdmissionError::ChangeLevel("a rollback of the platform alone").into());
+    };
+    state.require_team(fleet, team)?;
+    state.previous_part(fleet, owner).ok_or_else(|| {
+        PublishError::Rejected(CommandError::TeamState(format!(
+            "team {team} has nothing to roll back since its last rollback or its newest prefix: publish the endpoints that you want, or stop a pending publication with `queue cancel`"
+        )))
+    })
 }
 
-pub fn unchanged_in(state: &ClusterState, submission: &Submission) -> Option<ChangeReceipt> {
+/// Translates a step of the queue.
+pub fn queue_command(command: ChangeCommand) -> Option<TeamCommand> {
+    let numbers = |ids: Vec<ChangeId>| ids.into_iter().map(ChangeId::number).collect();
+    Some(match command {
+        ChangeCommand::Start { ids, version } => TeamCommand::StartBatch {
+            ids: numbers(ids),
+            version: *version,
+        },
+        ChangeCommand::Fail { ids, reason } => TeamCommand::RejectBatch {
+            ids: numbers(ids),
+            reason,
+        },
+        ChangeCommand::Expire { rollout } => TeamCommand::ExpireBatch { rollout },
+        ChangeCommand::Approve {
+            id: ChangeId::Team(id),
+            by,
+        } => TeamCommand::Approve { id, by },
+        ChangeCommand::Cancel {
+            id: ChangeId::Team(id),
+            by,
+        } => TeamCommand::Cancel { id, by },
+        _ => return None,
+    })
+}
+
+/// This version, with the serving endpoints of the teams that have rolled back since. Both parts have
+/// been admitted before. If they conflict, the nodes refuse the version.
+pub fn resumed_version(
+    composer: &FleetComposer,
+    number: u64,
+) -> Result<ComposedVersion, ComposeError> {
+    let FleetComposer { state, fleet } = composer;
+    let serving = composer.serving()?;
+    let mut composition = composer.split_version(number)?;
+    for later in number + 1..=composer.serving_version() {
+        for team in state.teams_changed_by(fleet, later) {
+            if let Some(endpoints) = serving.team(&team) {
+                composition.replace(&team, endpoints.clone());
+            }
+        }
+    }
+    let text = composition.into_document();
+    let mut credit = ChangeRequest::new(ChangeKind::Publish(Owner::Platform), "");
+    if let Some(interrupted) = state.version(fleet, number) {
+        credit.author.clone_from(&interrupted.author);
+        credit.message.clone_from(&interrupted.message);
+    }
+    Ok(new_version(
+        fleet,
+        &credit,
+        &text,
+        document::digest_of(&text)?,
+    )?)
+}
+
+/// The digest under which a version from below the level has this part of the platform.
+pub fn digest_of_part(composer: &FleetComposer, own: &Bytes, author: &str) -> Option<Digest> {
+    let FleetComposer { state, fleet } = composer;
+    state
+        .versions_known_as_a_whole(fleet, author)
+        .into_iter()
+        .find_map(|number| {
+            let digest =
+                document::digest_of(&composer.with_teams(own, number).ok()?.document).ok()?;
+            (digest == state.version(fleet, number)?.digest).then_some(digest)
+        })
+}
+
+fn unchanged_in(state: &ClusterState, submission: &Submission) -> Option<ChangeReceipt> {
     let Submission { fleet, request, .. } = submission;
     let version = match (&request.kind, &submission.content) {
         _ if request.repetition == Repetition::Always => return None,
-        (ChangeKind::Publish(Owner::Team(team)), ChangeContent::Endpoints { is_served, .. }) => {
-            return unchanged_endpoints(state, submission, team, *is_served);
+        (ChangeKind::Publish(owner), ChangeContent::Endpoints { is_served, .. }) => {
+            return unchanged_endpoints(state, submission, owner, *is_served);
         }
         (ChangeKind::Publish(_), ChangeContent::Document(version)) => {
             let digest = version.publication.digest;
@@ -172,27 +261,26 @@ pub fn unchanged_in(state: &ClusterState, submission: &Submission) -> Option<Cha
 fn unchanged_endpoints(
     state: &ClusterState,
     submission: &Submission,
-    team: &str,
+    owner: &Owner,
     is_served: bool,
 ) -> Option<ChangeReceipt> {
     let Submission { fleet, request, .. } = submission;
-    let receipt = |id: Option<u64>| ChangeReceipt {
+    let receipt = |change: Option<&Arc<Change>>| ChangeReceipt {
         effect: ChangeEffect::Unchanged,
-        change: id.map(ChangeId::Team),
+        change: change.map(|change| change.id),
         version: None,
         rollout: None,
     };
     let skips_repeats = request.repetition == Repetition::IfChanged && !request.is_retry;
-    let mut publications = state.publications_of(fleet, team);
-    if let Some(last) = publications.find(|publication| !publication.is_rollback)
-        && last.digest == request.digests.part
+    let mut changes = state.changes_of(fleet, owner);
+    if let Some(last) = changes.find(|change| !change.request.kind.is_rollback())
+        && last.request.digests.part == request.digests.part
         && (last.status.is_pending() || skips_repeats)
     {
-        return Some(receipt(Some(last.id)));
+        return Some(receipt(Some(last)));
     }
-    if is_served && state.pending_publication(fleet, team).is_none() {
-        let serving = state.serving_publication(fleet, team);
-        return Some(receipt(serving.map(|publication| publication.id)));
+    if is_served && state.pending_change(fleet, owner).is_none() {
+        return Some(receipt(state.serving_change(fleet, owner)));
     }
     None
 }

@@ -2,17 +2,19 @@
 
 use bytes::Bytes;
 use krakend_domain::{
-    ChangeContent, ChangeRequest, CommandError, ContentDigests, Digest, FleetName, Owner,
-    ResourceKey,
+    ChangeContent, ChangeRequest, ClusterState, CommandError, ContentDigests, Decision, Digest,
+    FleetName, JudgeSettings, Owner, Proposal, Repetition, ResourceKey, RolloutPolicy,
 };
 use krakend_gateway::{ConfigReport, Finding, FindingSeverity};
 use krakend_teams::scope_declarations;
 
 use crate::{
     AdmissionContext, AdmissionError, ComposeError, FleetComposer, Precondition, PublishContext,
-    PublishError, TeamDraft,
+    PublishError, TeamDraft, digests,
+    document::DocumentError,
     edit::admit_edit,
     endpoints_base, legacy,
+    revert::declare_revert,
     submission::{Submission, Submitted, new_version, submit},
 };
 
@@ -39,39 +41,97 @@ pub async fn publish<C: PublishContext>(context: &C, draft: &Draft) -> Submitted
     submit(context, || prepare(context, draft)).await
 }
 
-/// Fails as [`publish`] would, and returns its warnings. Writes nothing.
+/// What would become of a draft that is valid.
+pub struct Prediction {
+    /// An error is a refusal that passes with time, or that another option lifts.
+    pub decision: Result<Decision, CommandError>,
+    pub warnings: ConfigReport,
+}
+
+/// Decides as [`publish`] would, and writes nothing.
 pub async fn check<C: AdmissionContext>(
     context: &C,
     draft: &Draft,
-) -> Result<ConfigReport, PublishError<C::Error>> {
+) -> Result<Prediction, PublishError<C::Error>> {
     let submission = prepare(context, draft).await?;
-    let rejection = context.inspect(|state| legacy::bar(state, &submission));
-    let mut report = submission.warnings;
-    // It is no error, because the publication may come with options that allow the content.
-    if let Some(rejection) = rejection {
-        report.prepend(refusal_warning(&rejection));
+    // A check also works without a quorum.
+    let decision = submission.decide(context, &context.inspect(ClusterState::clone));
+    let mut warnings = submission.warnings;
+    if let Err(refusal) = &decision {
+        let code = match refusal {
+            CommandError::PolicyEnforced { .. } | CommandError::PolicyBindsGrant(_) => {
+                return Err(refusal.clone().into());
+            }
+            CommandError::FailedContent { .. } | CommandError::BarredContent(_) => "failed-content",
+            _ => "refused-for-now",
+        };
+        let message = format!("publishing it with the same options will be refused: {refusal}");
+        let finding = Finding::new(FindingSeverity::Warning, code, String::new(), message);
+        warnings.prepend(ConfigReport::from_finding(finding));
     }
-    Ok(report)
-}
-
-fn refusal_warning(rejection: &CommandError) -> ConfigReport {
-    let message = format!("publishing it with the same options will be refused: {rejection}");
-    ConfigReport::from_finding(Finding::new(
-        FindingSeverity::Warning,
-        "failed-content",
-        String::new(),
-        message,
-    ))
+    Ok(Prediction { decision, warnings })
 }
 
 async fn prepare<C: AdmissionContext>(
     context: &C,
     draft: &Draft,
 ) -> Result<Submission, PublishError<C::Error>> {
+    if draft.request.repetition == Repetition::IfChanged
+        && let Some(repeated) = Box::pin(find_repeated_job(context, draft)).await?
+    {
+        return Ok(repeated);
+    }
     match draft.request.kind.owner() {
         Owner::Platform => prepare_document(context, draft).await,
         Owner::Team(team) => Box::pin(prepare_endpoints(context, draft, team)).await,
     }
+}
+
+/// A job's last input is not checked again, because the checks may have become stricter.
+async fn find_repeated_job<C: AdmissionContext>(
+    context: &C,
+    draft: &Draft,
+) -> Result<Option<Submission>, PublishError<C::Error>> {
+    let state = context.latest_state().await?;
+    let mut request = scoped_request(&state, draft)?;
+    let body = draft.body.clone();
+    let Ok(digests) = context.run(move || digests::of_input(&body)).await? else {
+        return Ok(None);
+    };
+    request.digests = digests;
+    let submitter = context.submitter(&state, &draft.fleet);
+    let content = ChangeContent::None;
+    let repeated =
+        Proposal::new(&state, &draft.fleet, &request, &submitter, &content).repeated_job();
+    Ok(repeated.map(|_| Submission {
+        fleet: draft.fleet.clone(),
+        request,
+        content,
+        precondition: None,
+        warnings: ConfigReport::default(),
+    }))
+}
+
+/// Confines a team's declarations to its own endpoints.
+fn scoped_request<E>(
+    state: &ClusterState,
+    draft: &Draft,
+) -> Result<ChangeRequest, PublishError<E>> {
+    let mut request = draft.request.clone();
+    if let Owner::Team(team) = draft.request.kind.owner() {
+        if request.options.policy != RolloutPolicy::default()
+            || request.judge.settings != JudgeSettings::default()
+        {
+            return Err(AdmissionError::SharedRollout.into());
+        }
+        let scoped = scope_declarations(
+            state.require_team(&draft.fleet, team)?,
+            request.judge.expected,
+            std::mem::take(&mut request.options.removals_confirmed),
+        );
+        request.judge.expected = scoped.map_err(AdmissionError::from)?;
+    }
+    Ok(request)
 }
 
 async fn prepare_document<C: AdmissionContext>(
@@ -81,9 +141,31 @@ async fn prepare_document<C: AdmissionContext>(
     let fleet = &draft.fleet;
     let admitted = admit_edit(context, draft).await?;
     let mut request = draft.request.clone();
-    request.digests = ContentDigests::of_whole(admitted.digest);
     let mut version = new_version(fleet, &request, &admitted.body, admitted.digest)?;
+    request.digests = ContentDigests {
+        source: Some(admitted.digest),
+        ..ContentDigests::of_whole(admitted.digest)
+    };
+    if version.files.is_some() || admitted.composed_from.is_some() {
+        let composer = admitted
+            .composed_from
+            .as_ref()
+            .map(|state| FleetComposer::new(state, fleet));
+        let body = draft.body.clone();
+        let author = request.author.clone();
+        let read = move || -> Result<_, DocumentError> {
+            let mut digests = digests::of_input(&body)?;
+            if let Some(composer) = composer {
+                digests.part = composer.platform_digest(&body)?;
+                digests.legacy = legacy::digest_of_part(&composer, &body, &author);
+            }
+            Ok(digests)
+        };
+        request.digests = context.run(read).await??;
+    }
     request.options.needs_preparing = version.files.is_some();
+    let composer = context.inspect(|state| FleetComposer::new(state, fleet));
+    declare_revert(context, composer, &mut request, &admitted.body).await?;
     let mut parent = draft.parent;
     let mut precondition = None;
     if let Some(state) = &admitted.composed_from {
@@ -110,14 +192,14 @@ async fn prepare_endpoints<C: AdmissionContext>(
 ) -> Result<Submission, PublishError<C::Error>> {
     let composer = FleetComposer::new(&context.latest_state().await?, &draft.fleet);
     let team_draft = TeamDraft::read(context, &composer, team, &draft.body).await?;
-    let mut request = draft.request.clone();
-    request.digests = ContentDigests::of_whole(team_draft.digest()?);
-    let scoped = scope_declarations(
-        composer.state.require_team(&draft.fleet, team)?,
-        request.judge.expected,
-        std::mem::take(&mut request.options.removals_confirmed),
-    );
-    request.judge.expected = scoped.map_err(AdmissionError::from)?;
+    let mut request = scoped_request(&composer.state, draft)?;
+    let part = team_draft.digest()?;
+    let body = draft.body.clone();
+    request.digests = ContentDigests {
+        part,
+        legacy: Some(part),
+        ..context.run(move || digests::of_input(&body)).await??
+    };
     let mut submission = Submission {
         fleet: draft.fleet.clone(),
         request,
@@ -129,13 +211,30 @@ async fn prepare_endpoints<C: AdmissionContext>(
         warnings: ConfigReport::default(),
     };
     // Pipelines publish every commit, and most change no endpoint.
-    if legacy::unchanged_in(&composer.state, &submission).is_some() {
+    let is_unchanged = matches!(
+        submission.decide(context, &composer.state),
+        Ok(Decision::Unchanged(_))
+    );
+    if is_unchanged || team_draft.is_served {
+        submission.precondition = Some(Precondition::same_composition(
+            &composer.state,
+            &draft.fleet,
+        ));
+    }
+    if is_unchanged {
         return Ok(submission);
     }
     if let Some(DraftBase::Endpoints(base)) = &draft.base {
         submission.precondition = Some(require_base(context, &composer, team, base).await?);
     }
     submission.warnings = team_draft.admit(context, &composer).await?;
+    declare_revert(
+        context,
+        composer,
+        &mut submission.request,
+        &team_draft.with_platform,
+    )
+    .await?;
     Ok(submission)
 }
 
@@ -156,8 +255,12 @@ async fn require_base<C: AdmissionContext>(
         return Err(AdmissionError::MalformedBase.into());
     }
     if base != current {
-        let newest = match state.newest_publication(fleet, team) {
-            Some(newest) => format!(" (the newest is {} by {})", newest.subject(), newest.author),
+        let newest = match state.newest_change(fleet, &Owner::Team(team.into())) {
+            Some(newest) => format!(
+                " (the newest is {} by {})",
+                newest.subject(),
+                newest.request.author
+            ),
             None => String::new(),
         };
         return Err(AdmissionError::StaleBase(newest).into());

@@ -3,14 +3,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use krakend_domain::{ChangeKind, ChangeRequest, Owner, QueueStep, TeamCommand, TeamPublication};
+use krakend_domain::{
+    Change, ChangeCommand, ChangeId, ChangeKind, ChangeRequest, ClusterState, Command, FleetName,
+    Owner, QueueStep, TeamCommand,
+};
 
 use crate::{
-    ComposeError, FleetComposer, Precondition, PublishContext, PublishError,
+    AdmissionError, ComposeError, FleetComposer, Precondition, PublishContext, PublishError,
     admission::admit,
     composition::check_size,
-    document::{self, DocumentError},
-    pending_endpoints,
+    legacy, pending_endpoints,
     submission::{new_version, upload_if_large},
 };
 
@@ -21,7 +23,7 @@ enum ComposedBatch {
     Document(Bytes),
     /// The grant has become narrower since this publication was submitted.
     OutsideGrant {
-        id: u64,
+        id: ChangeId,
         reason: String,
     },
 }
@@ -32,117 +34,150 @@ pub async fn advance_queue<C: PublishContext>(
     composer: &FleetComposer,
     step: QueueStep,
 ) -> Result<(), PublishError<C::Error>> {
-    let mut command = match step {
-        QueueStep::Expire { rollout } => TeamCommand::ExpireBatch { rollout },
-        QueueStep::Compose(members) => batch_command(context, composer, members).await?,
-        QueueStep::Resume { version } => resume_command(context, composer, version).await?,
-    };
-    let mut upload = None;
-    if let TeamCommand::StartBatch { version, .. } | TeamCommand::Resume(version) = &mut command {
-        upload_if_large(context, version).await?;
-        upload = version.upload;
-    }
     let FleetComposer { state, fleet } = composer;
+    let mut upload = None;
+    let command = match step {
+        QueueStep::Expire { rollout } => {
+            queue_command(state, fleet, ChangeCommand::Expire { rollout })?
+        }
+        QueueStep::Advance(id) => queue_command(state, fleet, ChangeCommand::Advance { id })?,
+        QueueStep::Compose(members) => {
+            let mut command = start_command(context, composer, members).await?;
+            if let ChangeCommand::Start { version, .. } = &mut command {
+                upload = upload_if_large(context, version).await?;
+            }
+            queue_command(state, fleet, command)?
+        }
+        QueueStep::Resume { version } => {
+            let reader = composer.clone();
+            let mut version = context
+                .run(move || legacy::resumed_version(&reader, version))
+                .await??;
+            upload = upload_if_large(context, &mut version).await?;
+            TeamCommand::Resume(version).in_fleet(fleet)
+        }
+    };
     let precondition = Precondition::same_composition(state, fleet);
-    let proposed = context
-        .propose(Some(precondition), command.in_fleet(fleet))
-        .await;
+    let proposed = context.propose(Some(precondition), command).await;
     if proposed.is_err() {
         context.discard_upload(upload);
     }
     proposed.map(drop)
 }
 
-async fn batch_command<C: PublishContext>(
+/// The form in which the group's feature level takes a command about stored changes.
+pub fn queue_command(
+    state: &ClusterState,
+    fleet: &FleetName,
+    command: ChangeCommand,
+) -> Result<Command, AdmissionError> {
+    if state.has_change_level() {
+        return Ok(command.in_fleet(fleet));
+    }
+    let released =
+        legacy::queue_command(command).ok_or(AdmissionError::ChangeLevel("this action"))?;
+    Ok(released.in_fleet(fleet))
+}
+
+/// Composes and admits the members' version. If that cannot succeed, the command fails them.
+async fn start_command<C: PublishContext>(
     context: &C,
     composer: &FleetComposer,
-    members: Vec<Arc<TeamPublication>>,
-) -> Result<TeamCommand, PublishError<C::Error>> {
+    members: Vec<Arc<Change>>,
+) -> Result<ChangeCommand, PublishError<C::Error>> {
     let ids = members.iter().map(|member| member.id).collect();
-    let credit = batch_credit(&members);
+    let credit = credit(composer, &members);
+    // The platform has had its warnings when it published, and may have accepted them.
+    let allows_warnings = members
+        .iter()
+        .all(|member| *member.owner() == Owner::Platform);
     let reader = composer.clone();
     let document = match context.run(move || compose(&reader, &members)).await? {
         Ok(ComposedBatch::Document(document)) => document,
         Ok(ComposedBatch::OutsideGrant { id, reason }) => {
             let ids = vec![id];
-            return Ok(TeamCommand::RejectBatch { ids, reason });
+            return Ok(ChangeCommand::Fail { ids, reason });
         }
         Err(error) => {
             let reason = error.to_string();
-            return Ok(TeamCommand::RejectBatch { ids, reason });
+            return Ok(ChangeCommand::Fail { ids, reason });
         }
     };
     let admitted = async {
         check_size(context, &document)?;
-        admit(context, &composer.fleet, &document, false).await
+        admit(context, &composer.fleet, &document, allows_warnings).await
     };
     let reason = match admitted.await {
         Ok((_, digest)) => {
-            let version = new_version(&composer.fleet, &credit, &document, digest)?;
-            return Ok(TeamCommand::StartBatch { ids, version });
+            let version = Box::new(new_version(&composer.fleet, &credit, &document, digest)?);
+            return Ok(ChangeCommand::Start { ids, version });
         }
-        // Positions in the composed document would mean nothing to a team.
         Err(PublishError::Invalid(report)) => {
+            let reader = composer.clone();
+            let report = context
+                .run(move || reader.name_owners(report, &document))
+                .await?;
             Vec::from_iter(report.errors().map(|finding| finding.message.as_str())).join("; ")
         }
         Err(PublishError::Admission(error)) => error.to_string(),
         Err(transient) => return Err(transient),
     };
-    Ok(TeamCommand::RejectBatch { ids, reason })
+    Ok(ChangeCommand::Fail { ids, reason })
 }
 
-/// Both parts have been admitted before. If they conflict, the nodes refuse the version, which
-/// tells the platform as any failed rollout does.
-async fn resume_command<C: PublishContext>(
-    context: &C,
-    composer: &FleetComposer,
-    number: u64,
-) -> Result<TeamCommand, PublishError<C::Error>> {
-    let composer = composer.clone();
-    let compose = move || -> Result<_, ComposeError> {
-        let document = composer.resumed(number)?;
-        let value = serde_json::from_slice(&document).map_err(DocumentError::Canonicalization)?;
-        let mut credit = ChangeRequest::new(ChangeKind::Publish(Owner::Platform), "");
-        if let Some(interrupted) = composer.state.version(&composer.fleet, number) {
-            credit.author.clone_from(&interrupted.author);
-            credit.message.clone_from(&interrupted.message);
-        }
-        let digest = document::canonical_digest(&value)?;
-        Ok(new_version(&composer.fleet, &credit, &document, digest)?)
-    };
-    Ok(TeamCommand::Resume(context.run(compose).await??))
-}
-
-/// The author and the message of a batch's version.
-fn batch_credit(members: &[Arc<TeamPublication>]) -> ChangeRequest {
-    let teams = Vec::from_iter(members.iter().map(|member| member.team.as_str())).join(", ");
-    let noun = if members.len() == 1 { "team" } else { "teams" };
-    let messages = members.iter().map(|member| match member.message.as_str() {
-        "" => format!("{} by {}", member.team, member.author),
-        message => format!("{} by {}: {message}", member.team, member.author),
-    });
-    let author = shorten(&format!("{noun} {teams}"), MAX_AUTHOR_CHARS);
+/// The author and the message of the members' version.
+fn credit(composer: &FleetComposer, members: &[Arc<Change>]) -> ChangeRequest {
+    let mut teams = Vec::new();
+    let mut messages = Vec::new();
+    for member in members {
+        let ChangeRequest {
+            author, message, ..
+        } = &member.request;
+        let Owner::Team(team) = member.owner() else {
+            let earlier = member
+                .version
+                .and_then(|number| composer.state.version(&composer.fleet, number));
+            let author = earlier.map_or(author, |earlier| &earlier.author).clone();
+            return ChangeRequest {
+                author,
+                ..member.request.clone()
+            };
+        };
+        teams.push(team.as_str());
+        messages.push(match message.as_str() {
+            "" => format!("{team} by {author}"),
+            message => format!("{team} by {author}: {message}"),
+        });
+    }
+    let noun = if teams.len() == 1 { "team" } else { "teams" };
+    let author = shorten(&format!("{noun} {}", teams.join(", ")), MAX_AUTHOR_CHARS);
     ChangeRequest {
-        message: shorten(&Vec::from_iter(messages).join("; "), MAX_MESSAGE_CHARS),
+        message: shorten(&messages.join("; "), MAX_MESSAGE_CHARS),
         ..ChangeRequest::new(ChangeKind::Publish(Owner::Platform), &author)
     }
 }
 
 fn compose(
     composer: &FleetComposer,
-    members: &[Arc<TeamPublication>],
+    members: &[Arc<Change>],
 ) -> Result<ComposedBatch, ComposeError> {
+    if let [change] = members
+        && *change.owner() == Owner::Platform
+    {
+        return Ok(ComposedBatch::Document(composer.document_of(change)?));
+    }
     let mut composition = composer.serving()?;
     for member in members {
+        let team = member.owner().team().unwrap_or_default();
         let endpoints = pending_endpoints(member)?;
-        let violations = composer.violations(&member.team, &endpoints, &composition)?;
+        let violations = composer.violations(team, &endpoints, &composition)?;
         if let Some(violation) = violations.into_iter().next() {
             return Ok(ComposedBatch::OutsideGrant {
                 id: member.id,
                 reason: violation.message,
             });
         }
-        composition.replace(&member.team, endpoints);
+        composition.replace(team, endpoints);
     }
     Ok(ComposedBatch::Document(composition.into_document().into()))
 }

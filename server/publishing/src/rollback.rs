@@ -1,16 +1,17 @@
 //! Undoes one owner's last change, or returns the whole fleet to an earlier version.
 
+use bytes::Bytes;
 use krakend_domain::{
-    ChangeContent, ChangeKind, ChangeRequest, CommandError, ComposedVersion, ContentDigests,
-    Digest, FleetName, VersionPublication,
+    ChangeContent, ChangeKind, ChangeRequest, ComposedVersion, ContentDigests, Digest, FleetName,
+    Owner, UndoTarget, VersionPublication,
 };
 use krakend_gateway::{ConfigReport, Finding, FindingSeverity};
 
 use crate::{
     AdmissionContext, AdmissionError, FleetComposer, Precondition, PublishContext, PublishError,
     certificates::warn_of_invalid_certificates,
-    document::raw_document,
-    require_fleet,
+    document::{digest_of, raw_document},
+    legacy, require_fleet,
     submission::{Submission, Submitted, new_version, submit},
     team_draft::{endpoints_digest, violation_report},
     validate_document,
@@ -34,43 +35,93 @@ async fn prepare_undo<C: AdmissionContext>(
     mut request: ChangeRequest,
     checks_grant: bool,
 ) -> Result<Submission, PublishError<C::Error>> {
-    let Some(team) = request.kind.owner().team().map(str::to_owned) else {
-        return Err(AdmissionError::ChangeLevel("a rollback of the platform alone").into());
-    };
     let composer = FleetComposer::new(&context.latest_state().await?, fleet);
-    composer.state.require_team(fleet, &team)?;
-    let Some(target) = composer.state.team_rollback_target(fleet, &team) else {
-        return Err(CommandError::TeamState(format!(
-            "team {team} has nothing to roll back since its last rollback or its newest prefix: publish the endpoints that you want, or stop a pending publication with `queue cancel`"
-        ))
-        .into());
-    };
-    if request.message.is_empty() {
-        request.message = format!("Roll team {team} back to its endpoints in v{target}");
-    }
-    let precondition = Precondition::same_composition(&composer.state, fleet);
-    let compose = move || -> Result<_, PublishError<C::Error>> {
-        let previous = composer.endpoints_in(target, &team)?;
-        let mut composition = composer.serving()?;
-        let violations = composer.violations(&team, &previous, &composition)?;
-        if checks_grant && !violations.is_empty() {
-            return Err(PublishError::Invalid(violation_report(violations)));
+    let state = &composer.state;
+    let owner = request.kind.owner().clone();
+    let target = match request.kind {
+        ChangeKind::Undo(_, named) if state.has_change_level() => {
+            match state.undo_target(fleet, &owner, named)? {
+                UndoTarget::Pending => None,
+                UndoTarget::Version { number, .. } => Some(number),
+            }
         }
-        let part = endpoints_digest(&previous)?;
-        composition.replace(&team, previous);
-        Ok((part, composition.into_document()))
+        _ => Some(legacy::undo_target(state, fleet, &request.kind)?),
     };
-    let (part, document) = context.run(compose).await??;
-    request.digests = ContentDigests::of_whole(part);
-    let (_, digest) = validate_document(context, fleet, &document).await?;
-    let version = new_version(fleet, &request, &document, digest)?;
+    let mut content = ChangeContent::None;
+    let mut warnings = ConfigReport::default();
+    if let Some(target) = target {
+        if request.message.is_empty() {
+            let part = if owner == Owner::Platform {
+                "part"
+            } else {
+                "endpoints"
+            };
+            request.message = format!("Roll {owner} back to its {part} in v{target}");
+        }
+        let reader = composer.clone();
+        let compose = move || with_previous_part(&reader, &owner, target, checks_grant);
+        let (part, document) = context.run(compose).await??;
+        request.digests = ContentDigests::of_whole(part);
+        let digest = validate_undo(context, &composer, &document, target).await?;
+        warn_of_invalid_certificates(&mut warnings, state, fleet, &document, context.now_ms());
+        content =
+            ChangeContent::Document(Box::new(new_version(fleet, &request, &document, digest)?));
+    }
     Ok(Submission {
         fleet: fleet.clone(),
         request,
-        content: ChangeContent::Document(Box::new(version)),
-        precondition: Some(precondition),
-        warnings: ConfigReport::default(),
+        content,
+        precondition: Some(Precondition::same_composition(state, fleet)),
+        warnings,
     })
+}
+
+/// Returns the digest of the owner's part in version `number`, and the serving document with it.
+fn with_previous_part<E>(
+    composer: &FleetComposer,
+    owner: &Owner,
+    number: u64,
+    checks_grant: bool,
+) -> Result<(Digest, Bytes), PublishError<E>> {
+    let Owner::Team(team) = owner else {
+        let document = composer.platform_part_of(number)?;
+        return Ok((composer.platform_digest(&document)?, document));
+    };
+    let previous = composer.endpoints_in(number, team)?;
+    let mut composition = composer.serving()?;
+    let violations = composer.violations(team, &previous, &composition)?;
+    if checks_grant && !violations.is_empty() {
+        return Err(PublishError::Invalid(violation_report(violations)));
+    }
+    let part = endpoints_digest(&previous)?;
+    composition.replace(team, previous);
+    Ok((part, composition.into_document().into()))
+}
+
+/// The other owners may have come to depend on what is undone. The refusal then names them.
+async fn validate_undo<C: AdmissionContext>(
+    context: &C,
+    composer: &FleetComposer,
+    document: &Bytes,
+    target: u64,
+) -> Result<Digest, PublishError<C::Error>> {
+    let FleetComposer { state, fleet } = composer;
+    if !state.has_teams(fleet) && state.rollback_target(fleet) == Some(target) {
+        let document = document.clone();
+        return Ok(context.run(move || digest_of(&document)).await??);
+    }
+    match validate_document(context, fleet, document).await {
+        Err(PublishError::Invalid(report)) => {
+            let composer = composer.clone();
+            let document = document.clone();
+            Err(PublishError::Invalid(
+                context
+                    .run(move || composer.name_owners(report, &document))
+                    .await?,
+            ))
+        }
+        validated => Ok(validated?.1),
+    }
 }
 
 /// Publishes the content of the version that the request names. `parent` is the version that the

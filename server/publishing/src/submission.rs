@@ -2,12 +2,14 @@
 
 use bytes::Bytes;
 use krakend_domain::{
-    ChangeContent, ChangeReceipt, ChangeRequest, CommandError, ComposedVersion, Digest, FleetName,
+    CHANGE_LEVEL, ChangeCommand, ChangeContent, ChangeReceipt, ChangeRequest, ClusterState,
+    Command, CommandError, CommandOutput, ComposedVersion, Decision, Digest, FleetName, Proposal,
     UploadChunk, VersionPublication,
 };
 use krakend_gateway::ConfigReport;
+use uuid::Uuid;
 
-use crate::{Precondition, PublishContext, PublishError, document, legacy};
+use crate::{AdmissionContext, Precondition, PublishContext, PublishError, document, legacy};
 
 const MAX_COMPOSITION_ATTEMPTS: u32 = 10;
 
@@ -26,10 +28,8 @@ pub struct Receipt<Write> {
     pub warnings: ConfigReport,
 }
 
-pub type Submitted<C> = Result<
-    Receipt<<C as PublishContext>::Write>,
-    PublishError<<C as crate::AdmissionContext>::Error>,
->;
+pub type Submitted<C> =
+    Result<Receipt<<C as PublishContext>::Write>, PublishError<<C as AdmissionContext>::Error>>;
 
 /// Prepares a change and proposes it. Begins again if another owner's version came in between.
 pub async fn submit<C: PublishContext, Preparation>(
@@ -55,7 +55,7 @@ async fn attempt<C: PublishContext>(
     prepared: Result<Submission, PublishError<C::Error>>,
 ) -> Submitted<C> {
     let unwritten = match prepared {
-        Ok(submission) => match legacy::find_unchanged(context, &submission).await? {
+        Ok(submission) => match find_unchanged(context, &submission).await? {
             Some(change) => Ok(Receipt {
                 change,
                 write: None,
@@ -68,11 +68,72 @@ async fn attempt<C: PublishContext>(
     // The first attempt of a retried request may have changed what the checks see.
     match Box::pin(context.previous_result()).await? {
         Some(write) => Ok(Receipt {
-            change: legacy::receipt(write.as_ref()),
+            change: receipt_of(write.as_ref()),
             write: Some(write),
             warnings: ConfigReport::default(),
         }),
         None => unwritten,
+    }
+}
+
+impl Submission {
+    /// What the state machine would decide in this state.
+    pub fn decide<C: AdmissionContext>(
+        &self,
+        context: &C,
+        state: &ClusterState,
+    ) -> Result<Decision, CommandError> {
+        if !state.has_change_level() {
+            return legacy::decide(state, self);
+        }
+        let submitter = context.submitter(state, &self.fleet);
+        Proposal::new(state, &self.fleet, &self.request, &submitter, &self.content).decide()
+    }
+}
+
+/// Returns the receipt if the request changes nothing, and need not be recorded either.
+async fn find_unchanged<C: AdmissionContext>(
+    context: &C,
+    submission: &Submission,
+) -> Result<Option<ChangeReceipt>, PublishError<C::Error>> {
+    let find = |state: &ClusterState| {
+        let Ok(Decision::Unchanged(receipt)) = submission.decide(context, state) else {
+            return None;
+        };
+        (!state.needs_record_of(&submission.fleet, &submission.request)).then_some(receipt)
+    };
+    let repeats_parent = matches!(
+        &submission.content,
+        ChangeContent::Document(version) if version.publication.parent == Some(version.publication.digest)
+    );
+    // Most publications are new, and should not pay for a linearizable read.
+    if !repeats_parent && find(&context.inspect(ClusterState::clone)).is_none() {
+        return Ok(None);
+    }
+    Ok(find(&Box::pin(context.latest_state()).await?))
+}
+
+async fn command<C: AdmissionContext>(
+    context: &C,
+    fleet: &FleetName,
+    request: ChangeRequest,
+    content: ChangeContent,
+) -> Result<Command, PublishError<C::Error>> {
+    let level = context.inspect(|state| state.meta().feature_level);
+    if level < CHANGE_LEVEL {
+        let released = legacy::command(fleet, request.clone(), content.clone(), level);
+        if released.is_ok() || !context.latest_state().await?.has_change_level() {
+            return Ok(released?);
+        }
+    }
+    let request = Box::new(request);
+    Ok(ChangeCommand::Submit { request, content }.in_fleet(fleet))
+}
+
+fn receipt_of(output: &CommandOutput) -> ChangeReceipt {
+    match output {
+        CommandOutput::Change(receipt) => *receipt,
+        released => legacy::receipt(released),
     }
 }
 
@@ -81,8 +142,7 @@ async fn propose<C: PublishContext>(context: &C, mut submission: Submission) -> 
     let mut parent = None;
     let mut digest = None;
     if let ChangeContent::Document(version) = &mut submission.content {
-        upload_if_large(context, version).await?;
-        upload = version.upload;
+        upload = upload_if_large(context, version).await?;
         parent = version.publication.parent;
         digest = Some(version.publication.digest);
     }
@@ -93,15 +153,14 @@ async fn propose<C: PublishContext>(context: &C, mut submission: Submission) -> 
         precondition,
         warnings,
     } = submission;
-    let level = context.inspect(|state| state.meta().feature_level);
-    let written = match legacy::command(&fleet, request, content, level) {
+    let written = match command(context, &fleet, request, content).await {
         Ok(command) => context.propose(precondition, command).await,
-        Err(error) => Err(error.into()),
+        Err(error) => Err(error),
     };
     // Discard the upload after a success too, because a replayed request does not consume its chunks.
     context.discard_upload(upload);
     let (change, write) = match written {
-        Ok(write) => (legacy::receipt(write.as_ref()), Some(write)),
+        Ok(write) => (receipt_of(write.as_ref()), Some(write)),
         // A concurrent request published the same content.
         Err(PublishError::Rejected(CommandError::StaleParent {
             current: Some((number, newest)),
@@ -148,10 +207,10 @@ pub fn new_version(
 pub async fn upload_if_large<C: PublishContext>(
     context: &C,
     version: &mut ComposedVersion,
-) -> Result<(), PublishError<C::Error>> {
+) -> Result<Option<Uuid>, PublishError<C::Error>> {
     let body = &mut version.publication.body;
     if body.len() > UploadChunk::MAX_BYTES {
         version.upload = Some(Box::pin(context.upload(std::mem::take(body))).await?);
     }
-    Ok(())
+    Ok(version.upload)
 }

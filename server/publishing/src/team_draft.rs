@@ -23,7 +23,7 @@ pub struct TeamDraft {
     /// The serving version's root settings with only these endpoints.
     pub alone: Bytes,
     /// The platform's part of the serving version, with these endpoints.
-    with_platform: Bytes,
+    pub(crate) with_platform: Bytes,
     /// Whether the fleet already serves the same endpoints.
     pub is_served: bool,
     routing_warnings: ConfigReport,

@@ -2,16 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use krakend_bundle::{BundleManifest, FileRef, MANIFEST_KEY, ManifestError};
+use krakend_bundle::{BundleManifest, FileRef, MANIFEST_KEY, ManifestError, TEAM_SPECS_DIR};
 use krakend_document::{endpoint_key, key_of, member};
 use krakend_domain::Team;
 use serde_json::Value;
 
 use crate::TeamEndpoints;
 use crate::endpoints::escape_references;
-
-/// A composed version has a team's specs below this directory.
-pub const TEAM_SPECS_DIR: &str = "specs/@teams/";
 
 /// A document in parts. It has no team's specs until [`Self::replace`] adds them: a spec calls real
 /// backends, so one team's outage would otherwise fail every other team's rollout.

@@ -17,7 +17,7 @@ mod submitted;
 mod tests;
 mod unique_keys;
 
-pub use composition::{Composition, CompositionError, TEAM_SPECS_DIR};
+pub use composition::{Composition, CompositionError};
 pub use dead_ends::{DeadEnd, dead_ends};
 pub use declarations::{DeclarationError, scope_declarations};
 pub use definition::{TeamDefinitionError, is_team_name, normalize_team};

@@ -1,6 +1,7 @@
 //! The pages of the dashboard.
 
 pub mod access;
+pub mod changes;
 pub mod configuration;
 pub mod confirm_login;
 pub mod events;

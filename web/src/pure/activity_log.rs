@@ -305,6 +305,7 @@ pub fn kind(kind: EventKind) -> &'static str {
         | EventKind::DriftGone
         | EventKind::TeamChanged
         | EventKind::TeamPublicationAdvanced
+        | EventKind::ChangeAdvanced
         | EventKind::TeamPublicationFailed
         | EventKind::TeamPublicationReverted
         | EventKind::RolloutStarted

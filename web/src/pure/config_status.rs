@@ -245,6 +245,7 @@ pub(crate) mod tests {
             not_judged: false,
             awaits_review: false,
             reviewed_by: None,
+            changes: Vec::new(),
             notes: Vec::new(),
             unconfirmed_nodes: Vec::new(),
             id: 1,

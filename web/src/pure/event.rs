@@ -6,7 +6,7 @@ use super::chart::{AnnotationKind, ChartAnnotation};
 use super::clock;
 
 /// Names of the messages on the event stream that carry an [`Event`].
-pub const STREAM_KINDS: [&str; 71] = [
+pub const STREAM_KINDS: [&str; 72] = [
     "group_formed",
     "manager_joined",
     "leader_elected",
@@ -77,6 +77,7 @@ pub const STREAM_KINDS: [&str; 71] = [
     "team_publication_advanced",
     "team_publication_failed",
     "team_publication_reverted",
+    "change_advanced",
     "other",
 ];
 
@@ -127,6 +128,7 @@ pub fn mark(kind: EventKind) -> StatusMark {
         | EventKind::RolloutStarted
         | EventKind::RolloutAdvanced
         | EventKind::TeamPublicationAdvanced
+        | EventKind::ChangeAdvanced
         | EventKind::RolloutResumed => StatusMark::Published,
         EventKind::RolloutPaused | EventKind::FleetFrozen => StatusMark::Held,
         EventKind::RolloutRolledBack | EventKind::TeamPublicationReverted => StatusMark::RolledBack,

@@ -72,6 +72,7 @@ mod tests {
             method: Some("GET".to_owned()),
             endpoint: Some(endpoint.to_owned()),
             details: Vec::new(),
+            protection: None,
         };
         let mut diff = ConfigurationDiff {
             files: Vec::new(),
@@ -118,6 +119,7 @@ mod tests {
             method: Some("GET".to_owned()),
             endpoint: Some("/stock".to_owned()),
             details: Vec::new(),
+            protection: None,
         };
         let served = |method: &str, requests| EndpointTotals {
             endpoint: "/stock".to_owned(),

@@ -35,6 +35,10 @@ pub fn for_action(rollout: &RolloutSummary, action: RolloutAction) -> RolloutCon
                 finding.map(|it| (continues_text, format!("You accept this finding: {it}")));
             ("resume", "Resume", "Resumed", prompt)
         }
+        // The button leads to the change's review.
+        RolloutAction::Approve if rollout.awaits_review && !rollout.changes.is_empty() => {
+            ("approve", "Review", "Approved", None)
+        }
         RolloutAction::Approve if rollout.awaits_review => {
             let bold = "You approve its content.".to_owned();
             let rest = "No node has it yet. It then follows the fleet\u{2019}s policy.";

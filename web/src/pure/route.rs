@@ -17,6 +17,9 @@ pub enum PageRoute {
     /// The draft as text.
     Editor,
     Drift,
+    Changes,
+    /// The review of the change with this id.
+    Review(String),
     Teams,
     /// The incidents page, with the id of the selected incident.
     Incidents(Option<u64>),
@@ -174,6 +177,8 @@ impl PageLocation {
             | PageRoute::Endpoints
             | PageRoute::Editor
             | PageRoute::Drift
+            | PageRoute::Changes
+            | PageRoute::Review(_)
             | PageRoute::Teams => NavSection::Configuration,
             PageRoute::Incidents(_)
             | PageRoute::Timeline
@@ -202,6 +207,7 @@ impl PageLocation {
                 PageRoute::Node(_) | PageRoute::Versions(_) | PageRoute::Incidents(_),
                 Some(section),
             ) => (section.path(), &[][..]),
+            (PageRoute::Review(_), _) => ("/configuration/changes", &[][..]),
             _ => (path, &self.query[..]),
         };
         with_params(
@@ -223,6 +229,8 @@ fn parse_path(path: &str) -> PageRoute {
         ["configuration", "endpoints"] => PageRoute::Endpoints,
         ["configuration", "editor"] => PageRoute::Editor,
         ["configuration", "drift"] => PageRoute::Drift,
+        ["configuration", "changes"] => PageRoute::Changes,
+        ["configuration", "changes", id] => PageRoute::Review(decode(id)),
         ["configuration", "teams"] => PageRoute::Teams,
         ["configuration", number] => {
             let number = number.strip_prefix('v').unwrap_or(number);

@@ -4,7 +4,7 @@ use crate::pure::diff::{self, DiffRow, DiffSide};
 use crate::pure::format;
 use leptos::prelude::*;
 
-/// The maximum number of rendered rows. For a larger diff, the user has to export both versions.
+/// The maximum number of rendered rows. A larger diff needs the command line.
 const MAX_ROWS: usize = 3_000;
 
 /// Renders a diff in two columns, with the old text on the left and the new text on the right.
@@ -18,8 +18,14 @@ pub fn SideBySideDiff(unified: String) -> impl IntoView {
             <colgroup><col class="number"/><col class="sign"/><col/><col class="number"/><col class="sign"/><col/></colgroup>
             <tbody>{rendered}</tbody>
         </table>
-        {(more > 0).then(|| view! { <p class="cell calm">{format::integer(more as u64)} " more lines are not shown. Export both versions to compare them."</p> })}
+        {omission(more)}
     }
+}
+
+fn omission(lines: usize) -> Option<AnyView> {
+    (lines > 0).then(|| {
+        view! { <p class="cell calm">{format::integer(lines as u64)} " more lines are not shown. " <code>"config diff --unified"</code> " and " <code>"queue show"</code> " print all."</p> }.into_any()
+    })
 }
 
 fn unchanged_label(count: usize) -> String {
@@ -59,6 +65,7 @@ fn half(half: Option<DiffSide>, side: &'static str, sign: &'static str) -> AnyVi
 #[component]
 pub fn UnifiedDiff(unified: String) -> impl IntoView {
     let rows = diff::rows(&unified);
+    let more = rows.len().saturating_sub(MAX_ROWS);
     let rendered = rows
         .into_iter()
         .take(MAX_ROWS)
@@ -77,5 +84,5 @@ pub fn UnifiedDiff(unified: String) -> impl IntoView {
             }
         })
         .collect_view();
-    view! { <table class="diff unified" data-testid="diff"><colgroup><col class="number"/><col class="number"/><col class="sign"/><col/></colgroup><tbody>{rendered}</tbody></table> }
+    view! { <table class="diff unified" data-testid="diff"><colgroup><col class="number"/><col class="number"/><col class="sign"/><col/></colgroup><tbody>{rendered}</tbody></table> {omission(more)} }
 }

@@ -36,6 +36,8 @@ metadata:
 spec:
   # Applying again changes nothing, and the managers may be restarting.
   backoffLimit: 3
+  # Argo CD syncs no later commit while a hook runs.
+  activeDeadlineSeconds: 1500
   template: {{- include "krakend-cluster.clientPod" (merge $pod $context) | nindent 4 }}
 {{- end }}
 {{- end }}

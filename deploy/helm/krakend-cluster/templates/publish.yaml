@@ -55,7 +55,7 @@ data: {{- toYaml $data | nindent 2 }}
 {{- $gateway := dict "root" $ "component" "gateway" "fleet" $fleet "name" (printf "%s-gateway-%s" $prefix $fleet) "values" $values }}
 {{- $newPods = printf "%s.%s.svc.%s" (include "krakend-cluster.newPodsService" $gateway) $.Release.Namespace $.Values.clusterDomain }}
 {{- end }}
-{{- $env := dict "FLEET" $fleet "ROLLOUT_FLAGS" (join "\n" $flags) "NEW_PODS" $newPods }}
+{{- $env := dict "FLEET" $fleet "ROLLOUT_FLAGS" (join "\n" $flags) "NEW_PODS" $newPods "TIMEOUT_S" (int $rollout.timeoutSeconds) }}
 {{- $job := merge (dict "source" $source "publishArgs" $values.publishArgs "env" $env) $context }}
 {{- $start := include "krakend-cluster.publishPod" (set $job "mode" "start") }}
 ---
@@ -87,6 +87,8 @@ metadata:
 spec:
   # A failed rollout is final. An evicted pod is replaced, and follows the same rollout.
   backoffLimit: 0
+  # Argo CD syncs no later commit while a hook runs. The margin is for a pod that cannot start or reach the managers.
+  activeDeadlineSeconds: {{ add $rollout.timeoutSeconds 600 }}
   podFailurePolicy:
     rules:
       - action: Ignore

@@ -9,7 +9,7 @@ pub const FULL_ADDS: &str = "Only `cargo xtask test --full` adds:
   - the dashboard in a browser
   - a real KrakenD, and comparisons with it
   - outside tools: Prometheus, Alertmanager, HAProxy
-  - simulations of Raft, gossip, rate limits and incidents
+  - simulations of Raft, gossip, rate limits, incidents and changes
   - fault runs, which need root, and the remaining black-box tests";
 
 /// The tests of one executable that are in the quick tier, by prefixes of their names.
@@ -81,6 +81,10 @@ pub static SELECTIONS: &[(&str, QuickSelection)] = &[
             "tests::objectives::",
             "tests::versions::",
         ]),
+    ),
+    (
+        "krakend-change-sim::short_run",
+        Only(&["a_failure_is_shrunk"]),
     ),
     ("krakend-incident-bench::short_run", Only(&[])),
     ("krakend-limiter-bench::short_run", Only(&[])),

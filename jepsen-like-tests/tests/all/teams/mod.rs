@@ -1,8 +1,10 @@
 //! Teams that share a fleet: their grants, their queue, and trials of drafts.
 
 mod access;
+mod changes;
 mod edits;
 mod ignored_features;
+mod jobs;
 mod platform;
 mod queue;
 mod trials;
@@ -91,7 +93,7 @@ async fn start_fleet(managers: usize) -> Result<TestFleet> {
 }
 
 /// Fails unless every node responds to each path with its status.
-async fn assert_statuses(fleet: &TestFleet, expected: &[(&str, u16)]) -> Result<()> {
+pub async fn assert_statuses(fleet: &TestFleet, expected: &[(&str, u16)]) -> Result<()> {
     for node in 0..NODES {
         for (path, status) in expected {
             let response = HttpRequest::get(*path)
@@ -108,7 +110,7 @@ async fn assert_statuses(fleet: &TestFleet, expected: &[(&str, u16)]) -> Result<
 }
 
 #[track_caller]
-fn assert_contains(output: &str, parts: &[&str]) {
+pub fn assert_contains(output: &str, parts: &[&str]) {
     for part in parts {
         assert!(output.contains(part), "{part:?} is not in:\n{output}");
     }

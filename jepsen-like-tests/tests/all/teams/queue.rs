@@ -132,7 +132,7 @@ async fn each_author_changes_only_its_own_part() -> Result<()> {
     orders.publish(&fleet, &first, "--wait", 0).await?;
     let second = [endpoint("/orders/second", "/orders/2")];
     let stale = orders.publish(&fleet, &second, &empty_base, 1).await?;
-    assert_contains(&stale, &["publication 1 of team orders"]);
+    assert_contains(&stale, &["change 1 of team orders"]);
     let unknown = orders.publish(&fleet, &second, "--base 2", 1).await?;
     assert_contains(&unknown, &["not a version"]);
     let flags = format!("{} --wait", orders.base_flag(&fleet).await?);
@@ -222,7 +222,7 @@ async fn approval_comes_first_and_a_failing_spec_fails_only_its_team() -> Result
     let output = billing
         .publish(&fleet, &[endpoint("/billing/a", "/users/1")], "", 0)
         .await?;
-    assert_contains(&output, &["publication 1 of team billing awaits approval"]);
+    assert_contains(&output, &["change 1 of team billing awaits approval"]);
     orders
         .publish(&fleet, &[endpoint("/orders/a", "/orders/1")], "", 0)
         .await?;

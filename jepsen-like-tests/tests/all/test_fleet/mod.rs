@@ -35,7 +35,11 @@ impl TestFleet {
         managers: usize,
         gateway: impl Fn(usize) -> String,
     ) -> Result<Self> {
-        let group = ManagerGroup::start(managers).await?;
+        Self::join(ManagerGroup::start(managers).await?, gateway).await
+    }
+
+    /// Adds the nodes, the backend and the first version to a group.
+    pub async fn join(group: ManagerGroup, gateway: impl Fn(usize) -> String) -> Result<Self> {
         let settings = |index| {
             format!(
                 "{}\nlabels:\n  zone: {}\n",

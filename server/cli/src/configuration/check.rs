@@ -1,6 +1,6 @@
 //! `config check`: checks with a manager whether a document could be published.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{collections::BTreeMap, path::PathBuf};
 
 use anyhow::ensure;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -8,50 +8,72 @@ use http::{Method, StatusCode};
 use krakend_api as api;
 use krakend_log::print_stderr;
 
+use super::source::ConfigSourceArgs;
 use crate::{
     api_path::{fleet_path, with_query},
     client::{ApiClient, ApiRequest},
     output::OutputFormat,
     response_error::has_status,
+    rollout::StartRolloutArgs,
     tables,
+    teams::ensure_team_exists,
 };
 
 /// The managers' limit for a request with a configuration.
 const MAX_FILE_CHECK_BYTES: usize = 16 << 20;
 
-pub struct ConfigCheckRequest<'r> {
-    pub file: &'r Path,
-    pub fleet: &'r str,
-    pub team: Option<&'r str>,
-    pub base: Option<u64>,
-    pub allow_warnings: bool,
+#[derive(clap::Args)]
+pub struct CheckArgs {
+    /// Configuration file or directory; `-` reads standard input
+    file: PathBuf,
+    /// Fleet to use
+    #[arg(long, default_value = "default")]
+    pub fleet: String,
+    /// The file has only this team's endpoints
+    #[arg(long)]
+    team: Option<String>,
+    /// Version that your edit started from; fails if the edit would drop a later change
+    #[arg(long, value_name = "VERSION", conflicts_with = "team", value_parser = super::parse_version)]
+    base: Option<u64>,
+    /// Check as for `config publish --retry`
+    #[arg(long)]
+    retry: bool,
+    #[command(flatten)]
+    start: Box<StartRolloutArgs>,
+    #[command(flatten)]
+    reading: Box<ConfigSourceArgs>,
 }
 
-impl ConfigCheckRequest<'_> {
-    pub async fn send(
-        &self,
-        client: &ApiClient,
-        body: Vec<u8>,
-        output: OutputFormat,
-    ) -> anyhow::Result<()> {
-        let (file, fleet) = (self.file, self.fleet);
-        let summary = matches!(output, OutputFormat::Table);
-        let declared = super::expectations::read_from_directory(file)?;
+impl CheckArgs {
+    pub async fn run(mut self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
+        let declared = super::expectations::read_from_directory(&self.file)?;
+        self.start.expect.extend(declared);
+        let Self { file, fleet, .. } = &self;
+        ensure_team_exists(client, fleet, self.team.as_deref()).await?;
+        let source = self.reading.read(client, file, fleet, output).await?;
+        if self.team.is_some() {
+            // The manager checks the specs against the grant.
+            source.store_reviewable(client, fleet).await?;
+        }
+        source.check_files(client, fleet, output).await?;
         let query = [
-            ("summary", Some(summary.to_string())),
-            ("allow_warnings", self.allow_warnings.then(|| "true".into())),
+            ("summary", Some((output == OutputFormat::Table).to_string())),
             (
-                "expect",
-                Some(declared.join(",")).filter(|list| !list.is_empty()),
+                "allow_warnings",
+                self.reading.allow_warnings.then(|| "true".into()),
             ),
-            ("team", self.team.map(Into::into)),
+            ("retry", self.retry.then(|| "true".into())),
+            ("team", self.team.clone()),
             ("base", self.base.map(|number| number.to_string())),
         ];
+        let mut path = vec![with_query(&fleet_path(fleet, "/check"), &query)];
+        // Managers before 0.4.0 do not know `attended` here, and a freeze is only a warning.
+        path.extend(self.start.query_parameters(false));
         let request = ApiRequest {
             method: Method::POST,
-            path: with_query(&fleet_path(fleet, "/check"), &query),
+            path: path.join("&"),
             headers: vec![("content-type", "application/json".into())],
-            body,
+            body: source.document,
             read_only: true,
             ..ApiRequest::default()
         };
@@ -66,12 +88,27 @@ impl ConfigCheckRequest<'_> {
         };
         output.print(&checked.findings, |findings| {
             let mut lines = tables::findings(findings, &checked.summary);
-            let publisher = self.team.map(|team| format!(" by team {team}"));
+            let publisher = self.team.as_ref().map(|team| format!(" by team {team}"));
+            let is_refused = checked
+                .prediction
+                .as_ref()
+                .is_some_and(|prediction| prediction.outcome == "refused");
+            let verdict = if is_refused {
+                "is valid for"
+            } else {
+                "can be published to"
+            };
             lines.push(format!(
-                "{} can be published to fleet {fleet}{}",
+                "{} {verdict} fleet {fleet}{}",
                 file.display(),
                 publisher.unwrap_or_default()
             ));
+            lines.extend(
+                checked
+                    .prediction
+                    .iter()
+                    .map(|prediction| prediction.message.clone()),
+            );
             lines.join("\n")
         })
     }

@@ -2,23 +2,21 @@
 
 use std::time::{Duration, Instant};
 
-use krakend_api as api;
+use krakend_api::{self as api, PublicationStatus};
 use krakend_log::print_stderr;
-use serde_json::Value;
-use sha2::{Digest as _, Sha256};
 
-use super::{default_version::newest_version, diff_request::DiffRequest};
-use crate::{api_path::percent_encode, client::ApiClient, output::OutputFormat, teams::has_teams};
+use super::{PostPublishArgs, default_version::newest_version};
+use crate::{
+    api_path::fleet_path,
+    client::{ApiClient, ApiRequest},
+    output::{EXIT_SUPERSEDED, ExitCodeError, OutputFormat},
+    response_error::has_status,
+};
 
 /// How long to wait for the fleet. A publishing job starts together with the managers, which still have to form their group and
 /// create the job's fleet and token.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(300);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-const PAGE_SIZE: usize = 1_000;
-/// How many of the newest versions are searched to detect that a job reverts to earlier content.
-const MAX_REVERT_VERSIONS: usize = 20;
-/// The lowest feature level that supports declaring expected findings.
-const DECLARATION_LEVEL: u32 = 12;
 
 /// Flags that make publishing conditional.
 #[derive(Clone, Copy, clap::Args)]
@@ -27,10 +25,25 @@ pub struct PublishCondition {
     /// the fleet and the token to become available
     #[arg(long, conflicts_with_all = ["if_changed", "parent"])]
     pub if_empty: bool,
-    /// Publish only if the content differs from the last version that this token published, so that a repeated job does not undo an
-    /// abort or a rollback. If it is unchanged, --wait reports that version's outcome. Waits for the managers like --if-empty
+    /// Publish only if the content differs from what this token published last, so that a repeated job does not undo an abort or
+    /// a rollback. If it is unchanged, --wait reports that change's outcome. Waits for the managers like --if-empty
     #[arg(long)]
     pub if_changed: bool,
+    /// Retry unchanged content that the nodes could not prepare, because they may have got what they lacked; needs an operator's
+    /// token
+    #[arg(long, requires = "if_changed", conflicts_with = "team")]
+    retry_unprepared: bool,
+}
+
+/// A job's content that has been published before.
+pub struct EarlierVersion {
+    number: u64,
+    digest: String,
+    author: String,
+    was_rolled_back: bool,
+    has_failed: bool,
+    /// The serving version, if a later change has taken this one's place.
+    successor: Option<u64>,
 }
 
 impl PublishCondition {
@@ -58,143 +71,162 @@ impl PublishCondition {
         Ok(())
     }
 
-    /// Returns the existing version, if any, that makes publishing `document` unnecessary.
-    pub async fn existing_version(
+    /// Says that nothing was published. With `--wait`, ends with the earlier version's outcome.
+    pub async fn report(
         self,
         client: &ApiClient,
         fleet: &str,
-        document: &[u8],
-    ) -> anyhow::Result<Option<api::VersionSummary>> {
-        if self.if_empty {
-            // Refused versions do not count. A first version that no node accepts leaves the fleet without a ready node, so only
-            // an `--if-empty` job can replace it.
-            let path = format!(
-                "/v1/fleets/{}/versions?limit={PAGE_SIZE}",
-                percent_encode(fleet)
-            );
-            let mut versions = client.get::<api::VersionList>(&path).await?.versions;
-            let is_refused =
-                |it: &api::VersionSummary| it.status == Some(api::VersionStatus::Refused);
-            if versions.iter().all(is_refused) {
-                versions.clear();
-            }
-            return Ok(versions.into_iter().next());
-        }
-        if !self.if_changed {
-            return Ok(None);
-        }
-        let Some(last) = last_published_by_token(client, fleet)
-            .await?
-            .filter(|it| !it.pruned)
-        else {
-            return Ok(None);
-        };
-        let has_teams = has_teams(client, fleet).await?;
-        let is_same = has_content(&last, document)
-            || (has_teams && has_platform_content(client, fleet, &last, document).await);
-        Ok(is_same.then_some(last))
-    }
-
-    /// Returns the findings to declare as expected when a job reverts to content that the fleet has served before. `helm
-    /// rollback` cannot pass `--expect` itself.
-    pub async fn revert_expectations(
-        self,
-        client: &ApiClient,
-        fleet: &str,
-        document: &[u8],
-    ) -> anyhow::Result<Vec<String>> {
-        if !self.if_changed {
-            return Ok(Vec::new());
-        }
-        let level: api::FeatureLevel = client.get("/v1/feature-level").await?;
-        let path = format!(
-            "/v1/fleets/{}/versions?limit={MAX_REVERT_VERSIONS}",
-            percent_encode(fleet)
-        );
-        let versions = client.get::<api::VersionList>(&path).await?.versions;
-        let is_candidate = |it: &&api::VersionSummary| {
-            level.level >= DECLARATION_LEVEL
-                && !it.pruned
-                && it.status == Some(api::VersionStatus::Served)
-        };
-        let has_teams = has_teams(client, fleet).await?;
-        for version in versions.iter().filter(is_candidate) {
-            if has_content(version, document)
-                || (has_teams && has_platform_content(client, fleet, version, document).await)
-            {
-                // An enforced policy refuses every declaration, so its judge decides alone.
-                if crate::policy::lookup::fetch(client, fleet)
-                    .await?
-                    .enforcement
-                    .is_some()
-                {
-                    break;
-                }
-                let diff =
-                    super::removed_endpoints::diff_against_served(client, document, fleet).await?;
-                return Ok(diff.declarable.into_iter().map(|it| it.expect).collect());
-            }
-        }
-        Ok(Vec::new())
-    }
-
-    /// `--if-changed` finds its previous input only in the version history, so it needs its own version even if another author
-    /// has just published the same content. Otherwise a later run would undo a rollback of that content, or miss a revert.
-    pub fn query_parameter(self) -> Option<String> {
-        self.if_changed.then(|| "even_if_unchanged=true".to_owned())
-    }
-
-    /// Prints the response of a publication that changed nothing.
-    pub fn report_unchanged(
-        self,
-        version: &api::VersionSummary,
+        earlier: EarlierVersion,
+        after: PostPublishArgs,
         output: OutputFormat,
     ) -> anyhow::Result<()> {
-        let number = version.number;
+        let EarlierVersion { number, author, .. } = &earlier;
         let unchanged =
-            serde_json::json!({ "number": number, "digest": version.digest, "unchanged": true });
+            serde_json::json!({ "number": number, "digest": earlier.digest, "unchanged": true });
         output.print(&unchanged, |_| {
             if self.if_empty {
                 format!("unchanged: the fleet already has v{number}")
-            } else if was_rolled_back_by_hand(version) {
+            } else if earlier.was_rolled_back {
                 format!("unchanged: this content was published as v{number} and rolled back, so the fleet does not serve it")
             } else {
-                format!(
-                    "unchanged: {} published this content last, as v{number}",
-                    version.author
-                )
+                format!("unchanged: {author} published this content last, as v{number}")
             }
-        })
+        })?;
+        // Respect an operator's rollback. Also, nodes on a later version must not count as having this one.
+        if earlier.was_rolled_back {
+            return Ok(());
+        }
+        if let Some(later) = earlier.successor {
+            let text = format!("the fleet serves v{later}, which was published after v{number}");
+            // A pipeline would react to a refusal by rolling back the later version.
+            if earlier.has_failed && after.waits() {
+                let text = format!("{text}, a version that did not take effect");
+                return Err(ExitCodeError::with_code(EXIT_SUPERSEDED, text));
+            }
+            if output == OutputFormat::Table {
+                print_stderr!("{text}");
+            }
+            return Ok(());
+        }
+        if self.retry_unprepared && earlier.has_failed {
+            retry_if_unprepared(client, fleet, &earlier, output).await?;
+        }
+        after
+            .wait_for_existing(client, fleet, *number, output)
+            .await
     }
 }
 
-/// Compares digests, because a token that may only publish cannot read a version's document.
-fn has_content(version: &api::VersionSummary, document: &[u8]) -> bool {
-    let Ok(document) = serde_json::from_slice::<Value>(document) else {
-        return false;
-    };
-    let canonical = serde_json_canonicalizer::to_vec(&document);
-    canonical.is_ok_and(|canonical| hex::encode(Sha256::digest(canonical)) == version.digest)
-}
-
-/// In a fleet with teams a version also has their endpoints, so only a manager can compare it.
-async fn has_platform_content(
+/// A version that failed in its preparation has served no request.
+async fn retry_if_unprepared(
     client: &ApiClient,
     fleet: &str,
-    version: &api::VersionSummary,
-    document: &[u8],
-) -> bool {
-    let request = DiffRequest {
-        fleet,
-        from: Some(version.number),
-        document: Some(document.to_vec()),
-        ..DiffRequest::default()
+    earlier: &EarlierVersion,
+    output: OutputFormat,
+) -> anyhow::Result<()> {
+    let path = fleet_path(fleet, &format!("/rollout?version={}", earlier.number));
+    let Some(rollout) = client.get::<api::Rollout>(&path).await?.staged else {
+        return Ok(());
     };
-    version.teams.is_empty()
-        && request
-            .send(client)
+    let is_unprepared = rollout
+        .reason
+        .is_some_and(|reason| reason.kind == "not-prepared");
+    if is_unprepared && rollout.actions.contains(&api::RolloutAction::Retry) {
+        if output == OutputFormat::Table {
+            print_stderr!(
+                "retrying v{}, because the nodes may have changed since they refused it",
+                earlier.number
+            );
+        }
+        let path = fleet_path(fleet, &format!("/rollouts/{}/retry", rollout.id));
+        client
+            .request(ApiRequest::post(path, &serde_json::json!({})))
+            .await?;
+    }
+    Ok(())
+}
+
+async fn newest_versions(
+    client: &ApiClient,
+    fleet: &str,
+    limit: u32,
+) -> anyhow::Result<api::VersionList> {
+    client
+        .get(&fleet_path(fleet, &format!("/versions?limit={limit}")))
+        .await
+}
+
+/// The newest version, unless the nodes have refused all. A first version that no node accepts leaves the fleet without a
+/// ready node, so only an `--if-empty` job can replace it.
+pub async fn accepted_version(
+    client: &ApiClient,
+    fleet: &str,
+) -> anyhow::Result<Option<api::VersionSummary>> {
+    let versions = newest_versions(client, fleet, 1_000).await?.versions;
+    if versions
+        .iter()
+        .all(|version| version.status == Some(api::VersionStatus::Refused))
+    {
+        return Ok(None);
+    }
+    Ok(versions.into_iter().next())
+}
+
+impl EarlierVersion {
+    pub async fn of_version(
+        client: &ApiClient,
+        fleet: &str,
+        version: api::VersionSummary,
+    ) -> anyhow::Result<Self> {
+        use api::VersionStatus::{Refused, Staged};
+        let serving = newest_versions(client, fleet, 1).await?.serving_version;
+        Ok(Self {
+            was_rolled_back: was_rolled_back_by_hand(&version),
+            has_failed: matches!(version.status, Some(Staged | Refused)),
+            successor: serving.filter(|serving| *serving > version.number),
+            number: version.number,
+            digest: version.digest,
+            author: version.author,
+        })
+    }
+
+    /// The teams' later versions say nothing about the platform's change.
+    pub async fn of_change(
+        client: &ApiClient,
+        fleet: &str,
+        published: api::Published,
+        owner: &api::Owner,
+    ) -> anyhow::Result<Self> {
+        let serving = newest_versions(client, fleet, 1).await?.serving_version;
+        let mut earlier = Self {
+            number: published.number,
+            digest: published.digest,
+            author: "this job".into(),
+            was_rolled_back: false,
+            has_failed: false,
+            successor: serving.filter(|serving| *serving > published.number),
+        };
+        let Some(id) = &published.change else {
+            return Ok(earlier);
+        };
+        let change: api::Change = match client
+            .get(&fleet_path(fleet, &format!("/changes/{id}")))
             .await
-            .is_ok_and(|diff| diff.changes.is_empty())
+        {
+            Err(error) if has_status(&error, http::StatusCode::NOT_FOUND) => return Ok(earlier),
+            fetched => fetched?,
+        };
+        earlier.author = change.author;
+        earlier.was_rolled_back = change.status == PublicationStatus::Reverted;
+        earlier.has_failed =
+            change.status != PublicationStatus::Served && !change.status.is_pending();
+        if change.status.is_pending()
+            || [&owner.newest_change, &owner.serving_change].contains(&&published.change)
+        {
+            earlier.successor = None;
+        }
+        Ok(earlier)
+    }
 }
 
 /// Whether the version was undone by `config rollback`. A staged rollout that rolled back reports that outcome itself.
@@ -203,42 +235,4 @@ pub(super) fn was_rolled_back_by_hand(version: &api::VersionSummary) -> bool {
         && version
             .rollout_phase
             .is_none_or(|it| it == api::RolloutPhase::Complete)
-}
-
-/// Returns the version that the fleet serves, if that is later than `version`.
-pub(super) async fn successor(
-    client: &ApiClient,
-    fleet: &str,
-    version: &api::VersionSummary,
-) -> anyhow::Result<Option<u64>> {
-    let list: api::VersionList = client
-        .get(&format!(
-            "/v1/fleets/{}/versions?limit=1",
-            percent_encode(fleet)
-        ))
-        .await?;
-    Ok(list.serving_version.filter(|it| *it > version.number))
-}
-
-async fn last_published_by_token(
-    client: &ApiClient,
-    fleet: &str,
-) -> anyhow::Result<Option<api::VersionSummary>> {
-    let session: api::Session = client.get("/v1/session").await?;
-    let mut cursor = String::new();
-    loop {
-        let path = format!(
-            "/v1/fleets/{}/versions?limit={PAGE_SIZE}{cursor}",
-            percent_encode(fleet)
-        );
-        let page: api::VersionList = client.get(&path).await?;
-        let found = page
-            .versions
-            .into_iter()
-            .find(|it| it.author == session.name && !it.is_rollback);
-        match page.next_cursor {
-            Some(next) if found.is_none() => cursor = format!("&cursor={next}"),
-            _ => return Ok(found),
-        }
-    }
 }

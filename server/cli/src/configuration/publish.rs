@@ -7,8 +7,9 @@ use krakend_api as api;
 use super::{default_version::newest_version, diff_request::DiffRequest, wait};
 use crate::{
     api_path::percent_encode,
+    changes::follow::ChangeProgress,
     client::{ApiClient, ApiRequest},
-    output::{EXIT_REFUSED, EXIT_TIMEOUT, ExitCodeError, OutputFormat},
+    output::{EXIT_REFUSED, EXIT_SUPERSEDED, EXIT_TIMEOUT, ExitCodeError, OutputFormat},
     response_error::ApiResponseError,
     rollout::{self, WaitArgs},
     tables::{self, plural},
@@ -53,7 +54,10 @@ impl PostPublishArgs {
         output: OutputFormat,
     ) -> anyhow::Result<()> {
         let result = match (published.rollout, self.wait.deadline()) {
-            (Some(id), Some(_)) => self.wait.follow(client, fleet, id, output).await,
+            (Some(id), Some(_)) => {
+                let followed = self.wait.follow(client, fleet, id, output).await;
+                with_outcome_of_change(client, fleet, published, followed).await
+            }
             (None, Some(deadline)) => {
                 return wait::after_publishing(client, fleet, published.number, deadline, output)
                     .await;
@@ -83,6 +87,29 @@ impl PostPublishArgs {
             .await
     }
 
+    /// With `--wait`, waits until the nodes have left a rollout that was taken back.
+    pub async fn wait_for_rollback(
+        self,
+        client: &ApiClient,
+        fleet: &str,
+        output: OutputFormat,
+    ) -> anyhow::Result<()> {
+        let Some(deadline) = self.wait.deadline() else {
+            return Ok(());
+        };
+        let Ok(current) = rollout::lookup::find(client, fleet, None).await else {
+            return Ok(());
+        };
+        if current.summary.phase == api::RolloutPhase::RollingBack {
+            let last = rollout::follow::follow(client, fleet, current.summary.id, deadline, output)
+                .await?;
+            if !last.summary.phase.is_over() || !last.summary.unconfirmed_nodes.is_empty() {
+                rollout::follow::verdict(&last.summary, deadline)?;
+            }
+        }
+        Ok(())
+    }
+
     async fn abort_if_failed(
         self,
         client: &ApiClient,
@@ -107,6 +134,39 @@ impl PostPublishArgs {
         }
         result
     }
+}
+
+/// A rollout does not say that its change was rejected or taken back.
+async fn with_outcome_of_change(
+    client: &ApiClient,
+    fleet: &str,
+    published: &api::Published,
+    mut followed: anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let exit = followed
+        .as_mut()
+        .err()
+        .and_then(|error| error.downcast_mut::<ExitCodeError>());
+    let (Some(exit), Some(Ok(id))) = (exit, published.change.as_deref().map(str::parse)) else {
+        return followed;
+    };
+    let Ok(change) = ChangeProgress::fetch(client, fleet, id).await else {
+        return followed;
+    };
+    match change.status {
+        api::PublicationStatus::Served if exit.code == EXIT_SUPERSEDED => return Ok(()),
+        api::PublicationStatus::Superseded => exit.code = EXIT_SUPERSEDED,
+        api::PublicationStatus::Failed => {}
+        _ => return followed,
+    }
+    let rollout = rollout::lookup::find(client, fleet, published.rollout)
+        .await
+        .ok();
+    let reason = rollout.and_then(|rollout| rollout.summary.reason);
+    if reason.is_none_or(|reason| reason.kind == "aborted") {
+        exit.message = change.description;
+    }
+    followed
 }
 
 /// Publishes a document as the next version after `parent`, which is a number or a digest and defaults to the newest version.
@@ -348,14 +408,14 @@ pub fn format_diff(diff: &api::ConfigurationDiff) -> String {
 }
 
 /// The list is never cut, because any entry may be the one that matters.
-fn protection_lines(diff: &api::ConfigurationDiff) -> impl Iterator<Item = String> {
+pub fn protection_lines(diff: &api::ConfigurationDiff) -> impl Iterator<Item = String> {
     let lost = diff.lost_protections.iter();
     let changed = diff.changed_protections.iter();
     lost.map(|protection| format!("lost protection: {protection}"))
         .chain(changed.map(|protection| format!("changed protection: {protection}")))
 }
 
-fn format_counts(diff: &api::ConfigurationDiff) -> String {
+pub fn format_counts(diff: &api::ConfigurationDiff) -> String {
     if diff.changes.is_empty() {
         return "nothing changes".into();
     }
@@ -367,7 +427,7 @@ fn format_counts(diff: &api::ConfigurationDiff) -> String {
     )
 }
 
-fn change_heading(change: &api::ConfigurationChange) -> String {
+pub fn change_heading(change: &api::ConfigurationChange) -> String {
     let mark = match change.kind {
         api::ChangeKind::Added => '+',
         api::ChangeKind::Changed => '~',
@@ -388,6 +448,7 @@ mod tests {
             method: None,
             endpoint: None,
             details: details.iter().map(|it| (*it).to_owned()).collect(),
+            protection: None,
         };
         let mut changes = vec![
             change(

@@ -6,18 +6,22 @@ use krakend_api as api;
 use krakend_log::print_stderr;
 
 use super::{
+    commit::CommitArgs,
+    condition::{self, EarlierVersion, PublishCondition},
     diff_request::DiffRequest,
     expectations,
     publish::{self, PostPublishArgs, PublishReport},
-    removed_endpoints,
+    released_jobs, removed_endpoints,
     source::{ConfigSourceArgs, ConfigWithFiles},
 };
 use crate::{
     api_path::{fleet_path, node_path, percent_encode},
+    changes::fetch_owner,
     client::{ApiClient, ApiRequest},
     node_lookup,
-    output::{EXIT_SUPERSEDED, EXIT_USAGE, ExitCodeError, OutputFormat},
-    rollout::{self, StartRolloutArgs},
+    output::{EXIT_USAGE, ExitCodeError, OutputFormat},
+    policy,
+    rollout::StartRolloutArgs,
     teams::publish::TeamClient,
 };
 
@@ -45,15 +49,20 @@ pub struct PublishArgs {
     /// Replace only this team's endpoints, through the fleet's queue; the file has nothing but `endpoints`
     #[arg(long, conflicts_with_all = ["parent", "if_empty", "allow_warnings"])]
     team: Option<String>,
-    /// Publish a team's endpoints again although they have failed a canary, or were reverted
-    #[arg(long, requires = "team")]
+    /// Publish content again although it has failed a canary, or was rejected or rolled back
+    #[arg(long)]
     retry: bool,
+    /// If the fleet enforces a policy, leave out the flags that override it instead of failing
+    #[arg(long, help_heading = policy::HEADING)]
+    defer_to_policy: bool,
+    #[command(flatten)]
+    commit: CommitArgs,
     /// Remove endpoints without confirmation, and do not count requests for them against a staged rollout; confirmation is only
     /// requested at a terminal
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
-    condition: super::condition::PublishCondition,
+    condition: PublishCondition,
     #[command(flatten)]
     after: PostPublishArgs,
     #[command(flatten)]
@@ -91,72 +100,110 @@ impl PublishArgs {
             .extend(expectations::read_from_directory(&self.file)?);
         let fleet = self.fleet.as_str();
         self.condition.await_fleet(client, fleet, output).await?;
-        let source = self.reading.read(client, &self.file, fleet, output).await?;
-        if let Some(team) = &self.team {
-            let team = TeamClient {
-                client,
-                fleet,
-                team,
-                output,
-            };
-            return self.run_for_team(team, source).await;
+        if self.team.is_some() && self.start.changes_rollout() {
+            let text = "teams share their rollouts, so only the fleet's policy applies: leave out the rollout flags, except --expect and --now";
+            return Err(ExitCodeError::with_code(EXIT_USAGE, text));
         }
-        let (condition, after) = (self.condition, self.after);
-        let report_existing = async |version: api::VersionSummary| {
-            condition.report_unchanged(&version, output)?;
-            // Respect an operator's rollback. Also, nodes on a later version must not count as having this one.
-            if super::condition::was_rolled_back_by_hand(&version) {
-                return Ok(());
-            }
-            if let Some(later) = super::condition::successor(client, fleet, &version).await? {
-                let text = format!(
-                    "the fleet serves v{later}, which was published after v{}",
-                    version.number
-                );
-                let has_failed = matches!(
-                    version.status,
-                    Some(api::VersionStatus::Staged | api::VersionStatus::Refused)
-                );
-                // Exit as superseded rather than refused, because a pipeline would react to a refusal by rolling back the later
-                // version.
-                if has_failed && after.waits() {
-                    return Err(ExitCodeError::with_code(
-                        EXIT_SUPERSEDED,
-                        format!("{text}, a version that did not take effect"),
-                    ));
-                }
-                if output == OutputFormat::Table {
-                    print_stderr!("{text}");
-                }
-                return Ok(());
-            }
-            after
-                .wait_for_existing(client, fleet, version.number, output)
-                .await
-        };
-        // Read the parent before checking the condition, so that only one of several racing jobs publishes.
-        let first_parent = if condition.if_empty {
-            Some(removed_endpoints::newest_digest(client, fleet).await?)
-        } else {
-            None
-        };
-        if let Some(version) = condition
-            .existing_version(client, fleet, &source.document)
-            .await?
-            && !declares_more(client, fleet, &version, &self.start.expect).await
+        if self.defer_to_policy
+            && policy::lookup::fetch(client, fleet)
+                .await?
+                .enforcement
+                .is_some()
         {
-            return report_existing(version).await;
+            self.start.defer_to_policy();
+        }
+        let source = self.reading.read(client, &self.file, fleet, output).await?;
+        let mut owner = None;
+        if self.condition.if_changed || self.commit.commit.is_some() {
+            owner = fetch_owner(client, fleet, self.team.as_deref()).await?;
+        }
+        let mut parameters = self
+            .commit
+            .query_parameters(owner.as_ref(), &self.file, output)?;
+        parameters.extend(self.retry.then(|| "retry=true".to_owned()));
+        if self.condition.if_changed && (owner.is_some() || self.team.is_some()) {
+            parameters.push("if_changed=true".into());
+        }
+        match &self.team {
+            Some(team) => {
+                let team = TeamClient {
+                    client,
+                    fleet,
+                    team,
+                    output,
+                };
+                self.run_for_team(team, source, parameters).await
+            }
+            None => {
+                self.run_for_platform(client, source, parameters, owner, output)
+                    .await
+            }
+        }
+    }
+
+    /// The version that makes publishing unnecessary, where the managers do not decide that.
+    async fn existing_version(
+        &self,
+        client: &ApiClient,
+        document: &[u8],
+        is_released_job: bool,
+    ) -> anyhow::Result<Option<EarlierVersion>> {
+        let fleet = self.fleet.as_str();
+        let mut version = None;
+        if self.condition.if_empty {
+            version = condition::accepted_version(client, fleet).await?;
+        } else if is_released_job {
+            version = released_jobs::repeated_version(client, fleet, document, &self.start.expect)
+                .await?;
+        }
+        match version {
+            Some(version) => Ok(Some(
+                EarlierVersion::of_version(client, fleet, version).await?,
+            )),
+            None => Ok(None),
+        }
+    }
+
+    async fn run_for_platform(
+        mut self,
+        client: &ApiClient,
+        source: ConfigWithFiles,
+        mut parameters: Vec<String>,
+        owner: Option<api::Owner>,
+        output: OutputFormat,
+    ) -> anyhow::Result<()> {
+        let fleet = &self.fleet.clone();
+        let Self {
+            condition, after, ..
+        } = self;
+        let document = &source.document;
+        let is_released_job = condition.if_changed && owner.is_none();
+        let mut parent = self.parent.clone();
+        // Read the parent before checking the condition, so that only one of several racing jobs publishes. Pin it before
+        // prompting too, so that a concurrent publication is not overwritten.
+        if parent.is_none() && (condition.if_empty || output == OutputFormat::Table) {
+            parent = Some(removed_endpoints::newest_digest(client, fleet).await?);
+        }
+        if let Some(earlier) = self
+            .existing_version(client, document, is_released_job)
+            .await?
+        {
+            return condition
+                .report(client, fleet, earlier, after, output)
+                .await;
         }
         source.check_files(client, fleet, output).await?;
-        let reverted = condition.revert_expectations(client, fleet, &source.document);
-        self.start.expect.extend(reverted.await?);
-        let mut parameters = self.start.prepare(client, fleet).await?;
+        if is_released_job {
+            let reverted = released_jobs::revert_expectations(client, fleet, document).await?;
+            self.start.expect.extend(reverted);
+            parameters.push(released_jobs::OWN_VERSION.into());
+        }
+        parameters.extend(self.start.prepare(client, fleet).await?);
         parameters.extend(
             self.reading
                 .allow_warnings
                 .then(|| ALLOW_WARNINGS.to_owned()),
         );
-        parameters.extend(condition.query_parameter());
         if let Some(base) = &self.base {
             let base = super::parse_version(base).map_err(|cause| {
                 ExitCodeError::with_code(EXIT_USAGE, format!("--base {base}: {cause}"))
@@ -167,56 +214,67 @@ impl PublishArgs {
                 .await?;
             parameters.push(format!("base={base}"));
         }
-        let (mut parent, mut confirmed) = (first_parent.or(self.parent), self.yes);
-        if output == OutputFormat::Table {
-            // Pin the parent before prompting, so that a concurrent publication is not overwritten.
-            if parent.is_none() {
-                parent = Some(removed_endpoints::newest_digest(client, fleet).await?);
-            }
-            let should_prompt = !self.yes && removed_endpoints::can_prompt(output);
-            // If the document is invalid, the publish request will report that.
-            if let Ok(diff) =
-                removed_endpoints::diff_against_served(client, &source.document, fleet).await
-            {
-                confirmed |=
-                    removed_endpoints::warn_and_confirm(client, &diff, should_prompt).await?;
-            }
+        let mut confirmed = self.yes;
+        // If the document is invalid, the publish request will report that.
+        if self.previews(output)
+            && let Ok(diff) = removed_endpoints::diff_against_served(client, document, fleet).await
+        {
+            confirmed |=
+                removed_endpoints::warn_and_confirm(client, &diff, self.prompts(output)).await?;
         }
         parameters.extend(confirmed.then(|| CONFIRM_REMOVALS.to_owned()));
         source.store(client, fleet).await?;
-        let published = match publish::publish(
+        let sent = publish::publish(
             client,
-            source.document.clone(),
+            document.clone(),
             fleet,
-            self.message.as_str(),
+            &self.message,
             parent.as_deref(),
             &parameters,
-        )
-        .await
-        {
+        );
+        let published = match sent.await {
             Ok(published) => published,
             // Another run of the same job may have been faster.
-            Err(error) => match condition
-                .existing_version(client, fleet, &source.document)
+            Err(error) => match self
+                .existing_version(client, document, is_released_job)
                 .await
             {
-                Ok(Some(version)) => return report_existing(version).await,
+                Ok(Some(earlier)) => {
+                    return condition
+                        .report(client, fleet, earlier, after, output)
+                        .await;
+                }
                 _ => return Err(error),
             },
         };
-        let report =
-            publish::print_report(client, fleet, &published, "", self.after, output).await?;
+        if let Some(owner) = owner.filter(|_| condition.if_changed && published.unchanged) {
+            let earlier = EarlierVersion::of_change(client, fleet, published, &owner).await?;
+            return condition
+                .report(client, fleet, earlier, after, output)
+                .await;
+        }
+        let report = publish::print_report(client, fleet, &published, "", after, output).await?;
         print_warning(&published, &report, &self.start, confirmed, output);
         if output == OutputFormat::Table && !published.unchanged && published.rollout.is_none() {
             offer_policy(client, fleet).await;
         }
-        self.after.wait(client, fleet, &published, output).await
+        after.wait(client, fleet, &published, output).await
+    }
+
+    fn prompts(&self, output: OutputFormat) -> bool {
+        !self.yes && removed_endpoints::can_prompt(output)
+    }
+
+    /// A job's content may be unchanged, and then removes nothing.
+    fn previews(&self, output: OutputFormat) -> bool {
+        output == OutputFormat::Table && (!self.condition.if_changed || self.prompts(output))
     }
 
     async fn run_for_team(
         &self,
         team: TeamClient<'_>,
         source: ConfigWithFiles,
+        mut parameters: Vec<String>,
     ) -> anyhow::Result<()> {
         let TeamClient {
             client,
@@ -224,11 +282,7 @@ impl PublishArgs {
             output,
             ..
         } = team;
-        if self.start.changes_rollout() {
-            let text = "teams share their rollouts, so only the fleet's policy applies: leave out the rollout flags, except --expect";
-            return Err(ExitCodeError::with_code(EXIT_USAGE, text));
-        }
-        let mut parameters = self.start.prepare(client, fleet).await?;
+        parameters.extend(self.start.prepare(client, fleet).await?);
         source.store(client, fleet).await?;
         let mut confirmed = self.yes;
         let mut changes = Vec::new();
@@ -242,20 +296,17 @@ impl PublishArgs {
         if output == OutputFormat::Table
             && let Ok(diff) = request.send(client).await
         {
-            let should_prompt = !self.yes && removed_endpoints::can_prompt(output);
-            confirmed |= removed_endpoints::warn_and_confirm(client, &diff, should_prompt).await?;
+            if self.previews(output) {
+                confirmed |=
+                    removed_endpoints::warn_and_confirm(client, &diff, self.prompts(output))
+                        .await?;
+            }
             changes.push(publish::format_team_changes(&diff));
             let mut declared = self.start.expect.clone();
             declared.extend(confirmed.then(|| "removed".to_owned()));
             changes.extend(expectations::format_undeclared(&diff, &declared));
         }
         parameters.extend(confirmed.then(|| CONFIRM_REMOVALS.to_owned()));
-        parameters.extend(self.retry.then(|| "retry=true".to_owned()));
-        parameters.extend(
-            self.condition
-                .if_changed
-                .then(|| "if_changed=true".to_owned()),
-        );
         if let Some(base) = &self.base {
             parameters.push(format!("base={}", percent_encode(base)));
         }
@@ -352,34 +403,6 @@ fn publish_warning(
     let undeclared = expectations::format_undeclared(diff, &declared);
     let warnings: Vec<_> = stale.into_iter().chain(undeclared).collect();
     (staged.rules.verify_s > 0 && !warnings.is_empty()).then(|| warnings.join("\nwarning: "))
-}
-
-/// Whether the rollout of `version` failed on a finding, and the job now declares an expected finding that it did not declare
-/// then.
-async fn declares_more(
-    client: &ApiClient,
-    fleet: &str,
-    version: &api::VersionSummary,
-    declared: &[String],
-) -> bool {
-    let has_failed = matches!(
-        version.rollout_phase,
-        Some(api::RolloutPhase::RolledBack | api::RolloutPhase::Halted)
-    );
-    if !has_failed || declared.is_empty() {
-        return false;
-    }
-    let Ok(latest) = rollout::lookup::find(client, fleet, None).await else {
-        return false;
-    };
-    let is_aborted = (latest.summary.reason.as_ref()).is_some_and(|it| it.kind == "aborted");
-    let is_new = |it: &String| {
-        !latest
-            .expected
-            .iter()
-            .any(|known| expectations::covers(it, known) && expectations::covers(known, it))
-    };
-    latest.summary.version == version.number && !is_aborted && declared.iter().any(is_new)
 }
 
 #[cfg(test)]

@@ -166,6 +166,7 @@ mod tests {
             method: Some("GET".into()),
             endpoint: Some(path.into()),
             details: Vec::new(),
+            protection: None,
         };
         let diff = api::ConfigurationDiff {
             fleet: "default".into(),

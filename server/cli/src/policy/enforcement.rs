@@ -12,7 +12,7 @@ use crate::{
 
 #[derive(clap::Args)]
 pub struct EnforcementFlags {
-    /// Also let no node prepare a version until another person than its author has run `rollout approve`; disable with --second-person=false
+    /// Also let no node prepare a version until another person than its author has run `queue approve`; disable with --second-person=false
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, hide_possible_values = true)]
     second_person: Option<bool>,
     /// Let publishers send requests through unpublished drafts on the nodes, with `config try`; disable with --allow-trials=false

@@ -63,6 +63,14 @@ impl PolicyFlags {
         *self == Self::default()
     }
 
+    /// An approval is stricter than any policy.
+    pub fn only_approval(&self) -> Self {
+        Self {
+            approval: self.approval.filter(|is_required| *is_required),
+            ..Self::default()
+        }
+    }
+
     /// Returns the policy `base`, overridden by the flags that were given.
     pub fn apply_to(&self, base: api::RolloutPolicy) -> api::RolloutPolicy {
         let on_failure = self.on_failure.map(|it| match it {

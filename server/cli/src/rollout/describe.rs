@@ -101,14 +101,15 @@ pub fn advice(rollout: &api::RolloutSummary) -> Option<String> {
         )
     });
     let mut suggestions: Vec<_> = suggestions.collect();
-    if rollout.awaits_review && rollout.change == api::RolloutChange::Version {
-        let api::RolloutSummary {
-            from_version,
-            version,
-            ..
-        } = rollout;
+    if rollout.awaits_review {
         let fleet = fleet_flag(&rollout.fleet);
-        let review = format!("`config diff {from_version} {version}{fleet}` shows its changes");
+        let review = match rollout.changes.first() {
+            Some(id) => format!("`queue show {id}{fleet}` shows its changes"),
+            None => format!(
+                "`config diff {} {}{fleet}` shows its changes",
+                rollout.from_version, rollout.version
+            ),
+        };
         return Some(format!("{review}; {}", suggestions.join(", or ")));
     }
     if rollout.phase == Phase::RolledBack && rollout.change == api::RolloutChange::Version {

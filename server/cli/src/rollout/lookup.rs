@@ -9,6 +9,9 @@ use crate::{
     response_error::ApiResponseError,
 };
 
+/// Further back than this, a rollout must be named.
+const MAX_WAITING: u32 = 9;
+
 pub async fn fetch_newest(
     client: &ApiClient,
     fleet: &str,
@@ -22,8 +25,20 @@ pub async fn id_or_newest(client: &ApiClient, fleet: &str, id: Option<u64>) -> a
     if let Some(id) = id {
         return Ok(id);
     }
-    let list = fetch_newest(client, fleet, 1).await?;
-    let id = list.rollouts.first().map(|it| it.id);
+    // A newer rollout may be waiting for its review, or for its turn.
+    let list = fetch_newest(client, fleet, MAX_WAITING + 1).await?;
+    let rank = |rollout: &&api::RolloutSummary| {
+        let is_waiting = rollout.awaits_review || rollout.phase == api::RolloutPhase::Pending;
+        (
+            rollout.phase.is_over(),
+            !rollout.phase.is_over() && is_waiting,
+        )
+    };
+    let id = list
+        .rollouts
+        .iter()
+        .min_by_key(rank)
+        .map(|rollout| rollout.id);
     id.with_context(|| details::no_rollouts_message(fleet))
 }
 

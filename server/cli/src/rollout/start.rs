@@ -14,6 +14,7 @@ use super::{
 use crate::{
     api_path::{fleet_path, percent_encode},
     client::{ApiClient, ApiRequest},
+    hint::fleet_flag,
     output::OutputFormat,
     policy::{
         self, HEADING, PolicyFlags, RolloutJudgeFlags,
@@ -80,7 +81,12 @@ impl StartRolloutArgs {
 
     /// Whether a flag changes how the version rolls out, which a team's batch cannot do.
     pub fn changes_rollout(&self) -> bool {
-        self.now || self.overrides_policy() || !self.judge.is_empty()
+        self.overrides_policy() || !self.judge.is_empty()
+    }
+
+    /// Leaves out the flags that may be weaker than the fleet's policy.
+    pub fn defer_to_policy(&mut self) {
+        self.policy = self.policy.only_approval();
     }
 
     pub fn has_flags(&self) -> bool {
@@ -108,7 +114,7 @@ impl StartRolloutArgs {
         Ok(self.query_parameters(attended))
     }
 
-    fn query_parameters(&self, attended: bool) -> Vec<String> {
+    pub fn query_parameters(&self, attended: bool) -> Vec<String> {
         let mut parameters = self.policy.query_parameters();
         parameters.extend(self.judge.query_parameters());
         let expected = Some(self.expect.join(",")).filter(|it| !it.is_empty());
@@ -215,7 +221,17 @@ pub fn format_plan(staged: &api::StagedRollout, wait: WaitArgs) -> String {
         format::batches(&sizes, &staged.rules),
         format_estimate(windows * window_s, &staged.rules)
     );
-    if wait.is_enabled() {
+    if let Some(id) = staged
+        .summary
+        .changes
+        .first()
+        .filter(|_| staged.summary.awaits_review)
+    {
+        format!(
+            "{text}\nthey review it with `queue show {id}{}`",
+            fleet_flag(&staged.summary.fleet)
+        )
+    } else if wait.is_enabled() {
         text
     } else {
         let watch = describe::suggested_command("watch", &staged.summary);

@@ -1,18 +1,21 @@
-//! `config publish`, `rollback` and `export` with `--team`.
+//! `config publish` and `export` with `--team`.
 
 use std::path::Path;
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use http::Method;
 use krakend_api::{self as api, PublicationStatus};
 use krakend_log::print_stderr;
-use serde_json::json;
 
-use super::{queue, team_path};
+use super::team_path;
 use crate::{
     api_path::percent_encode,
+    changes::{
+        self, ChangeId,
+        follow::{ChangeProgress, follow},
+    },
     client::{ApiClient, ApiRequest},
-    configuration::{PostPublishArgs, VersionChanges},
+    configuration::PostPublishArgs,
     hint::fleet_flag,
     output::{OutputFormat, write_to},
     tables,
@@ -64,10 +67,8 @@ impl TeamClient<'_> {
         self.output.print(receipt, |receipt| {
             let mut lines = vec![match (&receipt.publication, receipt.unchanged) {
                 (None, _) => format!("unchanged: fleet {} serves these endpoints", self.fleet),
-                (Some(publication), true) => {
-                    format!("unchanged: {}", queue::status_line(publication))
-                }
-                (Some(publication), false) => queue::status_line(publication),
+                (Some(publication), true) => format!("unchanged: {}", status_line(publication)),
+                (Some(publication), false) => status_line(publication),
             }];
             lines.extend(tables::findings(&receipt.warnings, &receipt.summary));
             if !receipt.unchanged {
@@ -87,50 +88,30 @@ impl TeamClient<'_> {
         {
             return Ok(());
         }
-        let mut last = queue::follow(
-            self.client,
-            self.fleet,
-            publication.id,
-            queue::status_line(publication),
+        let Self {
+            client,
+            fleet,
+            output,
+            ..
+        } = self;
+        let id = ChangeId::Team(publication.id);
+        let mut last = follow(
+            client,
+            fleet,
+            id,
+            status_line(publication),
             deadline,
-            self.output,
+            output,
         )
         .await?;
         if last.status.is_pending() && after.aborts_on_failure() {
-            last = queue::act(self.client, self.fleet, last.id, "/cancel").await?;
+            last = changes::act(client, fleet, id, "/cancel").await?;
         }
-        queue::verdict(&last, self.fleet)?;
-        if self.output == OutputFormat::Table {
-            self.output.print(&last, queue::status_line)?;
+        last.verdict(fleet, id)?;
+        if output == OutputFormat::Table {
+            output.print(&last, ChangeProgress::status_line)?;
         }
         Ok(())
-    }
-
-    pub async fn roll_back(self, message: &str, after: PostPublishArgs) -> anyhow::Result<()> {
-        let path = team_path(
-            self.fleet,
-            self.team,
-            &format!("/rollback?message={}", percent_encode(message)),
-        );
-        let response = self
-            .client
-            .request(ApiRequest::post(path, &json!({})))
-            .await?;
-        let receipt: api::PublicationReceipt = serde_json::from_slice(&response)?;
-        let version = receipt
-            .publication
-            .as_ref()
-            .and_then(|publication| publication.version);
-        let version = version.context("the manager's response names no version")?;
-        let heading = format!(
-            "published v{version}: team {} has its previous endpoints again",
-            self.team
-        );
-        let changes = VersionChanges::fetch(self.client, self.fleet, version, after).await;
-        changes.print(&receipt, heading, None, self.output)?;
-        after
-            .wait_for_existing(self.client, self.fleet, version, self.output)
-            .await
     }
 
     pub async fn export(self, file: Option<&Path>) -> anyhow::Result<()> {
@@ -147,7 +128,7 @@ impl TeamClient<'_> {
             print_stderr!("outside the grant: {violation}");
         }
         let origin = match endpoints.pending {
-            Some(id) => format!("pending publication {id}"),
+            Some(id) => format!("pending change {id}"),
             None => "the serving endpoints".into(),
         };
         print_stderr!(
@@ -158,4 +139,14 @@ impl TeamClient<'_> {
         );
         Ok(())
     }
+}
+
+fn status_line(publication: &api::Publication) -> String {
+    let api::Publication {
+        description,
+        position,
+        waits_for,
+        ..
+    } = publication;
+    changes::follow::status_line(description, *position, waits_for.as_deref())
 }

@@ -33,7 +33,9 @@ pub use flexible_config::{
 };
 pub use krakend_template::{RenderOptions, TemplateVariable, VariableUse};
 pub use layout::TemplateLayout;
-pub use manifest::{BundleManifest, FileRef, MANIFEST_KEY, MAX_BUNDLE_BYTES, ManifestError};
+pub use manifest::{
+    BundleManifest, FileRef, MANIFEST_KEY, MAX_BUNDLE_BYTES, ManifestError, TEAM_SPECS_DIR,
+};
 pub use node_dependent_findings::depends_on_node_values;
 pub use node_rendering::{NodeRendering, preview_digest, redact_secrets};
 pub use paths::{bundle_relative_path, for_each_file};

@@ -10,6 +10,8 @@ use crate::{NodeRendering, TemplateRecord, for_each_file};
 
 /// The name of the document member that holds the manifest.
 pub const MANIFEST_KEY: &str = "@bundle";
+/// A composed version has a team's specs below this directory.
+pub const TEAM_SPECS_DIR: &str = "specs/@teams/";
 /// Limit on the total size of all files in a bundle.
 pub const MAX_BUNDLE_BYTES: u64 = 16 << 20;
 const MAX_FILES: usize = 4_096;

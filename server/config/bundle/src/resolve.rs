@@ -43,6 +43,8 @@ pub struct ResolvedDocument {
     pub document: Vec<u8>,
     /// Maps each secret value to the reference that it replaced.
     pub secrets: BTreeMap<String, String>,
+    /// The value of each `${secret:NAME}`, by name.
+    pub secret_values: BTreeMap<String, String>,
     /// Whether the document was rendered with this node's values, in which case an edited copy cannot be turned back into a
     /// version.
     pub(crate) is_rendered: bool,
@@ -57,6 +59,7 @@ struct ReferenceResolver<'f> {
     node: &'f dyn NodeEnvironment,
     defaults: &'f BTreeMap<String, String>,
     secrets: BTreeMap<String, String>,
+    secret_values: BTreeMap<String, String>,
     substitutions: Vec<(String, Value, String)>,
     problems: BTreeSet<String>,
 }
@@ -66,6 +69,9 @@ impl ReferenceResolver<'_> {
         let name = reference.name;
         let problem = match self.node.value(reference) {
             Ok(Some(VariableValue { value, is_secret })) => {
+                if reference.kind == ReferenceKind::Secret {
+                    self.secret_values.insert(name.into(), value.clone());
+                }
                 if is_secret && !is_trivial_value(&value) {
                     let reference = VariableReference {
                         default: None,
@@ -161,6 +167,7 @@ pub(crate) fn resolve_value(
             node,
             defaults,
             secrets: BTreeMap::new(),
+            secret_values: BTreeMap::new(),
             substitutions: Vec::new(),
             problems: BTreeSet::new(),
         };
@@ -173,6 +180,7 @@ pub(crate) fn resolve_value(
                 .collect();
             return Err(ResolveError::UnusableVariables(problems.join("\n")));
         }
+        resolved.secret_values = resolver.secret_values;
         (resolved.secrets, resolved.substitutions) = (resolver.secrets, resolver.substitutions);
     }
     for_each_file(&mut root, &mut |path, _| {

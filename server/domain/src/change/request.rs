@@ -1,16 +1,58 @@
 //! What a caller asks for, and what it gets back. Append variants at the end: the position is the
 //! wire format and the stored format.
 
-use std::{fmt, str::FromStr};
+use std::{collections::BTreeSet, fmt, str::FromStr};
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use crate::{
-    ComposedVersion, Digest, GatewayKind, JudgeOptions, RolloutOptions, RolloutReason, TeamContent,
+    Command, CommandError, Digest, FleetName, GatewayKind, JudgeOptions, RolloutChange,
+    RolloutOptions, RolloutReason, VersionPublication,
 };
 
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum ChangeCommand {
+    Submit {
+        request: Box<ChangeRequest>,
+        content: ChangeContent,
+    },
+    Approve {
+        id: ChangeId,
+        by: String,
+    },
+    Reject {
+        id: ChangeId,
+        by: String,
+        reason: String,
+    },
+    Cancel {
+        id: ChangeId,
+        by: String,
+    },
+    /// Rolls out the version that the leader has composed from these queued changes.
+    Start {
+        ids: Vec<ChangeId>,
+        version: Box<ComposedVersion>,
+    },
+    /// Decides again about a queued change.
+    Advance {
+        id: ChangeId,
+    },
+    /// Fails queued changes whose version could not be composed or admitted.
+    Fail {
+        ids: Vec<ChangeId>,
+        reason: String,
+    },
+    /// Fails the batch in this rollout, if it is still stalled.
+    Expire {
+        rollout: u64,
+    },
+}
+
 /// A team owns the endpoints under its prefixes, and the platform owns the rest of a document.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Owner {
     Platform,
     Team(String),
@@ -92,6 +134,29 @@ pub enum ChangeContent {
         is_served: bool,
     },
     Document(Box<ComposedVersion>),
+    /// The content of an earlier attempt.
+    Version(u64),
+}
+
+/// A team's part, from which the leader composes a version.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TeamContent {
+    /// The endpoints and the list of specs, compressed with zstd.
+    pub body: Bytes,
+    /// The stored files of the specs.
+    pub files: Vec<Digest>,
+    /// The [`crate::backend_key`] of each backend, by which a finding is attributed.
+    pub backends: BTreeSet<String>,
+}
+
+/// A version that a manager has composed from the serving one. Its command is conditional on
+/// [`crate::ResourceKey::Composition`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ComposedVersion {
+    pub publication: VersionPublication,
+    /// If set, its chunks hold the body.
+    pub upload: Option<Uuid>,
+    pub files: Option<Vec<Digest>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,7 +177,31 @@ pub enum ChangeEffect {
     Unchanged,
 }
 
+impl ChangeCommand {
+    pub fn in_fleet(self, fleet: &FleetName) -> Command {
+        Command::Change {
+            fleet: fleet.clone(),
+            command: Box::new(self),
+        }
+    }
+}
+
+impl ChangeId {
+    pub fn number(self) -> u64 {
+        let (Self::Platform(number) | Self::Team(number)) = self;
+        number
+    }
+}
+
 impl Owner {
+    /// A rejection, of the kind that this owner's routes have always had.
+    pub(crate) fn error(&self, text: String) -> CommandError {
+        match self {
+            Self::Platform => CommandError::RolloutState(text),
+            Self::Team(_) => CommandError::TeamState(text),
+        }
+    }
+
     pub fn team(&self) -> Option<&str> {
         match self {
             Self::Platform => None,
@@ -126,6 +215,14 @@ impl ChangeKind {
         match self {
             Self::Publish(owner) | Self::Undo(owner, _) => owner,
             Self::Restore(_) | Self::Gateway(_) | Self::Restart => &Owner::Platform,
+        }
+    }
+
+    pub(crate) fn rollout_change(&self) -> RolloutChange {
+        match *self {
+            Self::Gateway(kind) => RolloutChange::Gateway(kind),
+            Self::Restart => RolloutChange::Restart,
+            _ => RolloutChange::Version,
         }
     }
 }

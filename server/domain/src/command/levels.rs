@@ -41,6 +41,7 @@ impl Command {
                 _ => ALERTING_LEVEL,
             },
             Self::Team { .. } => crate::TEAM_LEVEL,
+            Self::Change { .. } => crate::CHANGE_LEVEL,
             Self::Access(_) => ACCESS_LEVEL,
             Self::RecordSamples { .. } | Self::SetBudget(_) | Self::ConfirmBudget { .. } => {
                 BUDGET_LEVEL

@@ -21,12 +21,15 @@ mod stored_check;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use crate::{ClusterState, Digest, FleetName, GatewayKind, Millis, NodeId, NodeRecord};
+use crate::table::Record;
+use crate::{
+    ChangeId, ClusterState, Digest, FleetName, GatewayKind, Millis, NodeId, NodeRecord, RecordKey,
+};
 
 pub(crate) use batches::policy as effective_policy;
 pub use batches::{RolloutPlan, plan_batches};
@@ -226,6 +229,18 @@ pub struct Rollout {
     pub barred: bool,
     /// Whether nothing has been published or rolled out since this rollout.
     pub is_latest: bool,
+    pub(crate) judge: Arc<RolloutJudgeRecord>,
+    pub changes: Vec<ChangeId>,
+    /// When it last got further.
+    pub progress_ms: Millis,
+}
+
+impl Record for Rollout {
+    type Id = u64;
+
+    fn key(fleet: &FleetName, id: &u64) -> RecordKey {
+        RecordKey::Rollout(fleet.clone(), *id)
+    }
 }
 
 /// The judge's options and results for one rollout, stored from [`JUDGE_LEVEL`] on.
@@ -309,6 +324,11 @@ impl Rollout {
     /// Whether the rollout has neither finished nor failed. It may be paused.
     pub fn is_in_progress(&self) -> bool {
         !self.is_finished() && !self.has_failed()
+    }
+
+    /// Whether it stands for a change that waits. No node takes part yet, and it is in nobody's way.
+    pub fn is_parked(&self) -> bool {
+        self.phase == RolloutPhase::Preparing && !self.is_latest
     }
 
     pub fn has_failed(&self) -> bool {

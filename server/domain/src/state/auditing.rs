@@ -39,6 +39,7 @@ impl ApplyTransaction<'_> {
         let summary = summary::summarize(self.state, command);
         let result = self.run(command)?;
         let is_noop = result == CommandOutput::Unchanged
+            || matches!(result, CommandOutput::Change(receipt) if receipt.effect == crate::ChangeEffect::Unchanged)
             || matches!(result, CommandOutput::Registered { fresh: false, .. });
         if !is_noop && !self.state.is_forming() {
             let mut summary = summary.complete(self.state, command, &result, self.now);

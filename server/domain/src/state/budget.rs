@@ -20,33 +20,33 @@ impl ClusterState {
     /// Estimates the memory that all records except statistics windows take. The sizes per record include maps and allocations.
     /// Only the leader's plan uses the result, so the estimate may change between releases.
     pub fn estimate_other_bytes(&self) -> u64 {
-        let versions = self
-            .versions
-            .values()
-            .flat_map(|versions| versions.values());
-        let versions = versions.map(|version| version.body.len() + version.message.len() + 450);
+        let versions = self.versions.iter().map(|(_, _, version)| {
+            let files = version.files.as_ref().map_or(0, Vec::len);
+            version.body.len() + version.message.len() + files * 32 + version.parts.len() * 96 + 550
+        });
         let files = self.files.values().map(|file| file.body.len() + 250);
-        let bundles = self.bundles.values().map(|digests| digests.len() * 32);
         let chunks = self.upload_chunks.values().map(|chunk| chunk.len());
         let access = self.access_lists.values();
         let access = access.map(|list| list.records.len() * 900);
-        let publications = self.team_publications.values();
-        let publications = publications.map(|publication| publication.content.body.len() + 800);
+        let changes = self
+            .changes
+            .iter()
+            .map(|(_, _, change)| change.endpoints.body.len() + 1_500);
+        let owners = self
+            .owners
+            .iter()
+            .map(|(_, _, owner)| owner.inputs.len() * 200);
         let counted = [
-            publications.sum(),
+            changes.chain(owners).sum(),
             self.teams.len() * 1_000,
-            self.version_teams
-                .values()
-                .map(|teams| teams.len() * 64)
-                .sum(),
             self.nodes().count() * 16_000,
-            self.rollouts.len() * 4_000,
+            self.rollouts.iter().count() * 4_000,
             self.incidents.len() * 1_000,
             self.audit
                 .iter()
                 .map(|chain| chain.record_count() * 600)
                 .sum(),
-            (self.token_details.len() + self.reviews.len()) * 200,
+            self.token_details.len() * 200,
             (self.sign_in_rules.len() + self.objectives.len()) * 1_000,
             (self.incident_details.len() + self.label_silences.len()) * 1_000,
             self.idempotency.len() * 400,
@@ -54,7 +54,7 @@ impl ClusterState {
             (self.tokens.len() + self.join_tokens.len()) * 300,
             (self.former_nodes.len() + self.revoked_nodes.len()) * 200,
         ];
-        let sizes = versions.chain(files).chain(bundles).chain(chunks);
+        let sizes = versions.chain(files).chain(chunks);
         sizes.chain(access).chain(counted).sum::<usize>() as u64
     }
 }

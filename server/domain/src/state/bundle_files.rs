@@ -44,9 +44,7 @@ impl ClusterState {
 
     /// Returns the digests of a version's bundle files, or `None` if the version is a plain document.
     pub fn files_of(&self, fleet: &FleetName, version: u64) -> Option<&[Digest]> {
-        self.bundles
-            .get(&(fleet.clone(), version))
-            .map(Vec::as_slice)
+        self.version(fleet, version)?.files.as_deref()
     }
 }
 
@@ -95,43 +93,19 @@ impl ApplyTransaction<'_> {
         })
     }
 
-    /// Checks that all `files` are stored, runs `publish`, and links the files to the new version.
-    pub(super) fn publish_with_files(
-        &mut self,
-        fleet: &FleetName,
-        files: Option<&Vec<Digest>>,
-        publish: impl FnOnce(&mut Self) -> Result<CommandOutput, CommandError>,
-    ) -> Result<CommandOutput, CommandError> {
-        self.state.ensure_fleet(fleet)?;
-        self.state
-            .ensure_files(fleet, files.map_or(&[], Vec::as_slice))?;
-        let published = publish(self)?;
-        if let (Some(files), Some(number)) = (files, self.state.fleet(fleet).map(|it| it.newest)) {
-            self.state
-                .bundles
-                .insert((fleet.clone(), number), files.clone());
-            self.mark_changed(RecordKey::Bundle(fleet.clone(), number));
-        }
-        Ok(published)
-    }
-
-    /// Removes unreferenced files and the file lists of pruned versions. Runs on every tick, and when a fleet is removed.
+    /// Removes unreferenced files. Runs on every tick, and when a fleet is removed.
     pub(super) fn prune_files(&mut self) {
         let state = &*self.state;
-        let (mut referenced, mut dropped) = (BTreeSet::new(), Vec::new());
-        for ((fleet, number), files) in &state.bundles {
-            if state
-                .version(fleet, *number)
-                .is_some_and(|it| it.has_document())
-            {
-                referenced.extend(files.iter().map(|sha256| (fleet, sha256)))
-            } else {
-                dropped.push((fleet.clone(), *number))
-            }
+        let mut referenced = BTreeSet::new();
+        for (fleet, _, version) in state
+            .versions
+            .iter()
+            .filter(|(_, _, version)| version.has_document())
+        {
+            referenced.extend(version.files.iter().flatten().map(|sha256| (fleet, sha256)));
         }
-        for ((fleet, _), publication) in &state.team_publications {
-            let files = publication.content.files.iter();
-            referenced.extend(files.map(|sha256| (fleet, sha256)));
+        for (fleet, _, change) in state.changes.iter() {
+            referenced.extend(change.endpoints.files.iter().map(|sha256| (fleet, sha256)));
         }
         let unreferenced = state.files.iter().filter(|((fleet, sha256), file)| {
             let is_within_ttl = self.now < file.stored_ms + StoredBundleFile::UNREFERENCED_TTL_MS
@@ -141,10 +115,6 @@ impl ApplyTransaction<'_> {
         for key in unreferenced.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             self.state.files.remove(&key);
             self.mark_changed_unique(RecordKey::File(key.0, key.1));
-        }
-        for key in dropped {
-            self.state.bundles.remove(&key);
-            self.mark_changed_unique(RecordKey::Bundle(key.0, key.1));
         }
     }
 }

@@ -1,13 +1,9 @@
 //! Stores configuration versions, and records which nodes applied or refused them.
 
-use std::sync::Arc;
-
-use imbl::OrdMap;
-
 use super::{ApplyTransaction, ClusterState, FleetRecord};
 use crate::{
-    AppliedVersion, Command, CommandError, CommandOutput, EventKind, FleetName, RecordKey,
-    VersionPublication, VersionRecord, VersionRefusal,
+    AppliedVersion, Command, CommandError, CommandOutput, EventKind, RecordKey, VersionPublication,
+    VersionRecord, VersionRefusal,
 };
 
 /// Smaller documents are not worth a search for an equal one.
@@ -28,28 +24,16 @@ impl ClusterState {
         }
     }
 
-    pub(super) fn add_version(
-        &mut self,
-        fleet: &FleetName,
-        number: u64,
-        mut version: Arc<VersionRecord>,
-    ) {
-        // Rollbacks are accepted even when the state is full, so they must not take memory for another copy.
+    /// Rollbacks are accepted even when the state is full, so they must not take memory for another copy.
+    pub(super) fn with_shared_document(&self, mut version: VersionRecord) -> VersionRecord {
         if version.body.len() >= MIN_SHARED_DOCUMENT_BYTES
             && let Some(equal) = self
-                .versions(fleet)
+                .versions(&version.fleet)
                 .find(|other| other.body == version.body)
         {
-            Arc::make_mut(&mut version).body = equal.body.clone();
+            version.body = equal.body.clone();
         }
-        match self.versions.get_mut(fleet) {
-            Some(versions) => versions.insert(number, version),
-            None => {
-                let versions = OrdMap::unit(number, version);
-                self.versions.insert(fleet.clone(), versions);
-                None
-            }
-        };
+        version
     }
 }
 
@@ -79,12 +63,17 @@ impl ApplyTransaction<'_> {
             published_ms: self.now,
             size_bytes: publication.size_bytes,
             body: publication.body.clone(),
+            history: None,
+            files: None,
+            parts: Default::default(),
+            teams: Vec::new(),
         };
+        let version = self.state.with_shared_document(version);
         self.state
-            .add_version(&publication.fleet, number, Arc::new(version));
+            .versions
+            .insert(&publication.fleet, number, version);
         self.state.fleets.insert(publication.fleet.clone(), fleet);
         self.mark_changed(RecordKey::Fleet(publication.fleet.clone()));
-        self.mark_changed(RecordKey::Version(publication.fleet.clone(), number));
         self.emit(
             EventKind::VersionPublished,
             format!("{} published v{number}", publication.author),

@@ -79,7 +79,7 @@ impl ClusterState {
         self.labels(node)?.get(key).map(String::as_str)
     }
 
-    pub(super) fn ensure_fleet(&self, fleet: &FleetName) -> Result<(), CommandError> {
+    pub(crate) fn ensure_fleet(&self, fleet: &FleetName) -> Result<(), CommandError> {
         if self.fleets.contains_key(fleet) {
             Ok(())
         } else {
@@ -87,7 +87,7 @@ impl ClusterState {
         }
     }
 
-    pub(super) fn ensure_unfrozen(
+    pub(crate) fn ensure_unfrozen(
         &self,
         fleet: &FleetName,
         options: &RolloutOptions,
@@ -205,13 +205,7 @@ impl ApplyTransaction<'_> {
         if self.state.orders.remove(fleet).is_some() {
             self.mark_changed(RecordKey::Orders(fleet.clone()));
         }
-        for id in self
-            .state
-            .rollouts(fleet)
-            .map(|it| it.id)
-            .collect::<Vec<_>>()
-        {
-            self.remove_rollout(fleet, id);
-        }
+        self.state.rollouts.remove_fleet(fleet);
+        self.remove_legacy_records(fleet);
     }
 }

@@ -55,21 +55,17 @@ impl ApplyTransaction<'_> {
         self.clear_access_list(name);
         self.remove_objectives(name);
         self.remove_teams(name);
-        let versions = self.state.versions.remove(name).unwrap_or_default();
-        // Each key occurs once, so skip the duplicate check, which is slow for thousands of keys.
-        for number in versions.keys() {
-            self.mark_changed_unique(RecordKey::Version(name.clone(), *number));
-            self.remove_history(name, *number);
-        }
+        let version_count = self.state.versions(name).count();
+        self.state.versions.remove_fleet(name);
         self.prune_files();
-        self.prune_version_teams();
+        self.prune_side_records();
         let tokens = self.state.join_tokens.values();
         let tokens = tokens.filter(|token| token.fleet == *name);
         for id in tokens.map(|token| token.id).collect::<Vec<_>>() {
             self.state.join_tokens.remove(&id);
             self.mark_changed_unique(RecordKey::JoinToken(id));
         }
-        let text = match versions.len() {
+        let text = match version_count {
             0 => format!("{by} removed fleet {name}, which had no version"),
             1 => format!("{by} removed fleet {name} and its version"),
             count => format!("{by} removed fleet {name} and its {count} versions"),

@@ -1,36 +1,36 @@
-//! Stores each fleet's judge settings and external checks, and each rollout's judge options and latest comparison details.
+//! Stores each fleet's judge settings and external checks, and reads each rollout's judge options.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 
 use super::{ApplyTransaction, ClusterState};
-use crate::rollout::RolloutJudgeRecord;
 use crate::rollout::STATISTICS_TIMEOUT_MS;
 use crate::{
-    ClusterEvent, Command, CommandError, CommandOutput, ComparisonDetails, EventKind,
-    ExternalCheck, FleetJudgeConfig, FleetName, JUDGE_LEVEL, JudgeOptions, JudgeSettings,
-    MAX_EXTERNAL_CHECKS, Millis, RecordKey, Rollout, RolloutPhase, RolloutReason,
+    ClusterEvent, CommandError, CommandOutput, ComparisonDetails, EventKind, ExternalCheck,
+    FleetJudgeConfig, FleetName, JUDGE_LEVEL, JudgeOptions, JudgeSettings, MAX_EXTERNAL_CHECKS,
+    Millis, RecordKey, Rollout, RolloutPhase, RolloutReason,
 };
 
 static DEFAULT_FLEET_JUDGE: LazyLock<FleetJudgeConfig> = LazyLock::new(FleetJudgeConfig::default);
-static DEFAULT_ROLLOUT_JUDGE: LazyLock<RolloutJudgeRecord> =
-    LazyLock::new(RolloutJudgeRecord::default);
 
 impl ClusterState {
     pub fn fleet_judge(&self, fleet: &FleetName) -> &FleetJudgeConfig {
         self.fleet_judges.get(fleet).unwrap_or(&DEFAULT_FLEET_JUDGE)
     }
 
-    pub fn judge_options(&self, rollout: &Rollout) -> &JudgeOptions {
-        &self.rollout_judge(rollout).options
+    pub fn judge_options<'r>(&self, rollout: &'r Rollout) -> &'r JudgeOptions {
+        &rollout.judge.options
     }
 
     /// Returns the batch index and the details of the rollout's latest comparison.
-    pub fn comparison_details(&self, rollout: &Rollout) -> Option<&(usize, ComparisonDetails)> {
-        self.rollout_judge(rollout).details.as_ref()
+    pub fn comparison_details<'r>(
+        &self,
+        rollout: &'r Rollout,
+    ) -> Option<&'r (usize, ComparisonDetails)> {
+        rollout.judge.details.as_ref()
     }
 
     /// The regression that the judge suspects while the rollout awaits approval. Approval is refused until it is settled.
-    pub fn suspicion_before_approval(&self, rollout: &Rollout) -> Option<&RolloutReason> {
+    pub fn suspicion_before_approval<'r>(&self, rollout: &'r Rollout) -> Option<&'r RolloutReason> {
         let (_, details) = self.comparison_details(rollout)?;
         details
             .suspicion()
@@ -51,15 +51,8 @@ impl ClusterState {
         is_unrecorded || events.any(|it| it.kind == EventKind::LeaderElected)
     }
 
-    pub(super) fn rollout_judge(&self, rollout: &Rollout) -> &RolloutJudgeRecord {
-        let stored = self
-            .rollout_judges
-            .get(&(rollout.fleet.clone(), rollout.id));
-        stored.map_or(&DEFAULT_ROLLOUT_JUDGE, Arc::as_ref)
-    }
-
     /// Fills the settings that `requested` leaves unset with the fleet's settings.
-    pub(super) fn effective_judge_options(
+    pub(crate) fn effective_judge_options(
         &self,
         fleet: &FleetName,
         requested: &JudgeOptions,
@@ -76,15 +69,6 @@ impl ClusterState {
 }
 
 impl ApplyTransaction<'_> {
-    pub(super) fn apply_with_judge_options(
-        &mut self,
-        options: &JudgeOptions,
-        command: &Command,
-    ) -> Result<CommandOutput, CommandError> {
-        self.judge_options = options.clone();
-        self.run(command)
-    }
-
     /// Sets a fleet's judge settings. A rollout in progress keeps the settings that it started with.
     pub(super) fn apply_set_judge_settings(
         &mut self,
@@ -142,42 +126,5 @@ impl ApplyTransaction<'_> {
         self.mark_changed(RecordKey::FleetJudge(fleet.clone()));
         self.emit(EventKind::PolicyChanged, event).fleet(fleet);
         Ok(CommandOutput::Done)
-    }
-
-    /// Stores the judge options of a rollout that starts with this entry.
-    pub(super) fn store_judge_options(&mut self, rollout: &Rollout) {
-        let requested = std::mem::take(&mut self.judge_options);
-        let judge = RolloutJudgeRecord {
-            options: self
-                .state
-                .effective_judge_options(&rollout.fleet, &requested),
-            requested,
-            details: None,
-        };
-        if judge != RolloutJudgeRecord::default() {
-            self.store_rollout_judge(rollout, judge);
-        }
-    }
-
-    /// Merges the judge options requested for the `earlier` rollout into those of the rollout that this entry starts.
-    pub(super) fn inherit_judge_options(&mut self, earlier: &Rollout) {
-        let inherited = self.state.rollout_judge(earlier).requested.clone();
-        self.judge_options = std::mem::take(&mut self.judge_options).or(inherited);
-    }
-
-    pub(super) fn store_details(&mut self, rollout: &Rollout, details: &ComparisonDetails) {
-        let judge = RolloutJudgeRecord {
-            details: Some((rollout.batch_index, details.clone())),
-            ..self.state.rollout_judge(rollout).clone()
-        };
-        self.store_rollout_judge(rollout, judge);
-    }
-
-    fn store_rollout_judge(&mut self, rollout: &Rollout, judge: RolloutJudgeRecord) {
-        let (fleet, id) = (rollout.fleet.clone(), rollout.id);
-        self.mark_changed(RecordKey::RolloutJudge(fleet.clone(), id));
-        self.state
-            .rollout_judges
-            .insert((fleet, id), Arc::new(judge));
     }
 }

@@ -167,6 +167,9 @@ impl ApplyTransaction<'_> {
         if before < crate::ACCESS_LEVEL && level >= crate::ACCESS_LEVEL {
             self.begin_access_level();
         }
+        if before < crate::CHANGE_LEVEL && level >= crate::CHANGE_LEVEL {
+            self.migrate_to_changes();
+        }
         Ok(CommandOutput::Done)
     }
 
@@ -179,7 +182,7 @@ impl ApplyTransaction<'_> {
         self.prune_orphaned_node_data();
         self.prune_abandoned_uploads();
         self.prune_files();
-        self.prune_version_teams();
+        self.prune_side_records();
         self.prune_expired_tokens();
         self.prune_orphaned_totals();
         self.prune_access_lists();

@@ -9,6 +9,7 @@ mod auditing;
 mod backup;
 mod budget;
 mod bundle_files;
+mod changes;
 mod clock;
 mod configuration;
 mod destinations;
@@ -27,6 +28,7 @@ mod incidents;
 mod judge;
 mod keyring;
 mod leases;
+mod legacy;
 mod licensing;
 mod membership;
 mod node_leave;
@@ -37,7 +39,6 @@ mod nodes;
 mod orders;
 mod persist;
 mod pruning;
-mod publishing;
 mod read;
 mod record_keys;
 mod removed_managers;
@@ -53,9 +54,8 @@ mod serving;
 mod sharing;
 mod sign_in;
 mod stale_series;
+mod steering;
 mod summary;
-mod team_batches;
-mod team_publications;
 mod teams;
 mod token_details;
 mod tokens;
@@ -73,8 +73,10 @@ use imbl::{OrdMap, OrdSet, Vector};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::change::{Change, ChangeCounters, OwnerRecord};
 use crate::rollout::FleetVersionAssignments;
 use crate::series::WindowStore;
+use crate::table::Table;
 use crate::{
     ActiveSecretRecord, AlarmEventKey, ApplyOutcome, AuditChain, BackupStatus, ClockRecord,
     ClusterEvent, Command, CommandError, CommandOutput, Destination, Digest, DrainOrder, EventKind,
@@ -82,8 +84,8 @@ use crate::{
     IdempotencyRecord, Incident, IncidentKey, IncidentSilence, JoinTokenRecord, LicenseRecord,
     LicenseState, LicenseTracking, LogEntry, ManagerId, ManagerRecord, Millis, NodeAddressChange,
     NodeCertificateInfo, NodeId, NodeLabels, NodeProfile, PendingUpload, Rollout, RolloutFreeze,
-    RolloutOptions, RolloutPolicy, SampleSummary, SeriesMeta, TokenId, TokenRecord, TokenScope,
-    TopicChanges, VersionHistory, VersionRecord, WindowKey, statistics::LegacyNodeWindow,
+    RolloutPolicy, SampleSummary, SeriesMeta, TokenId, TokenRecord, TokenScope, TopicChanges,
+    VersionRecord, WindowKey, statistics::LegacyNodeWindow,
 };
 pub use bundle_files::StoredBundleFile;
 use node_table::NodeTable;
@@ -99,8 +101,7 @@ pub struct ClusterState {
     pub(crate) nodes: NodeTable,
     pub(crate) recent_samples: OrdMap<NodeId, Vector<SampleSummary>>,
     pub(crate) fleets: OrdMap<FleetName, FleetRecord>,
-    /// Versions by fleet, then by number. A single flat map would compare fleet names at every step of a lookup.
-    pub(crate) versions: OrdMap<FleetName, OrdMap<u64, Arc<VersionRecord>>>,
+    pub(crate) versions: Table<VersionRecord>,
     pub(crate) license: Option<LicenseRecord>,
     pub(crate) tokens: OrdMap<TokenId, TokenRecord>,
     pub(crate) join_tokens: OrdMap<TokenId, JoinTokenRecord>,
@@ -113,7 +114,7 @@ pub struct ClusterState {
     pub(crate) lineage: Vector<FormerGroup>,
     pub(crate) backup: BackupStatus,
     pub(crate) clock: ClockRecord,
-    pub(crate) changes: TopicChanges,
+    pub(crate) topics: TopicChanges,
     pub(crate) uploads: OrdMap<Uuid, PendingUpload>,
     pub(crate) upload_chunks: OrdMap<(Uuid, u32), Bytes>,
     pub(crate) secret: ActiveSecretRecord,
@@ -142,16 +143,12 @@ pub struct ClusterState {
     pub(crate) policies: OrdMap<FleetName, RolloutPolicy>,
     pub(crate) freezes: OrdMap<FleetName, RolloutFreeze>,
     pub(crate) orders: OrdMap<FleetName, FleetVersionAssignments>,
-    pub(crate) rollouts: OrdMap<(FleetName, u64), Arc<Rollout>>,
+    pub(crate) rollouts: Table<Rollout>,
     pub(crate) labels: OrdMap<NodeId, NodeLabels>,
     pub(crate) files: OrdMap<(FleetName, Digest), StoredBundleFile>,
-    /// The bundle files that each version references.
-    pub(crate) bundles: OrdMap<(FleetName, u64), Vec<Digest>>,
     pub(crate) node_profiles: OrdMap<NodeId, NodeProfile>,
-    pub(crate) version_histories: OrdMap<(FleetName, u64), VersionHistory>,
     pub(crate) revoked_nodes: OrdMap<NodeId, Millis>,
     pub(crate) fleet_judges: OrdMap<FleetName, crate::FleetJudgeConfig>,
-    pub(crate) rollout_judges: OrdMap<(FleetName, u64), Arc<crate::rollout::RolloutJudgeRecord>>,
     pub(crate) incidents: OrdMap<u64, Arc<Incident>>,
     pub(crate) silences: OrdMap<IncidentKey, IncidentSilence>,
     pub(crate) destinations: OrdMap<String, Arc<Destination>>,
@@ -161,15 +158,15 @@ pub struct ClusterState {
     pub(crate) sign_in_providers: OrdMap<String, crate::SignInProvider>,
     pub(crate) sign_in_rules: OrdMap<String, crate::SignInRule>,
     pub(crate) enforcements: OrdMap<FleetName, crate::PolicyEnforcement>,
-    pub(crate) reviews: OrdMap<(FleetName, u64), crate::RolloutReview>,
     pub(crate) objectives: OrdMap<(FleetName, String), Arc<crate::Objective>>,
     pub(crate) incident_details: OrdMap<u64, Arc<crate::IncidentDetails>>,
     pub(crate) label_silences: OrdMap<u64, crate::LabelSilence>,
     pub(crate) routings: OrdMap<String, crate::DestinationRouting>,
     pub(crate) teams: OrdMap<(FleetName, String), Arc<crate::Team>>,
-    pub(crate) team_queues: OrdMap<FleetName, crate::team::TeamQueue>,
-    pub(crate) team_publications: OrdMap<(FleetName, u64), Arc<crate::TeamPublication>>,
-    pub(crate) version_teams: OrdMap<(FleetName, u64), Arc<teams::VersionTeams>>,
+    pub(crate) changes: Table<Change>,
+    pub(crate) owners: Table<OwnerRecord>,
+    pub(crate) change_counters: Table<ChangeCounters>,
+    legacy: legacy::LegacyRecords,
 }
 
 /// Cluster-wide metadata of the replicated state.
@@ -206,7 +203,7 @@ impl ClusterState {
     pub fn apply(&mut self, index: u64, entry: &LogEntry) -> ApplyOutcome {
         let mut tx = ApplyTransaction::begin(self, index, entry);
         let result = tx.run_with_auto_audit(&entry.command);
-        tx.settle_team_publications();
+        tx.settle_changes();
         tx.finish(result)
     }
 }
@@ -253,9 +250,6 @@ impl ApplyTransaction<'_> {
                 self.apply_leave_node(*node_id, *hold_seat)
             }
             Command::AcknowledgeVersion { .. } => self.apply_acknowledge_version(command),
-            Command::Publish(publication) => {
-                self.apply_publish(publication, &RolloutOptions::default())
-            }
             Command::InstallLicense(record) => self.apply_install_license(record),
             Command::RemoveLicense { by } => self.apply_remove_license(by),
             Command::CreateToken(record) => self.apply_create_token(record),
@@ -301,10 +295,6 @@ impl ApplyTransaction<'_> {
                 ahead_ms,
             } => self.apply_report_clock(*manager_id, *ahead_ms),
             Command::UploadChunk(chunk) => self.apply_upload_chunk(chunk),
-            Command::PublishUpload {
-                upload,
-                publication,
-            } => self.apply_publish_upload(*upload, publication, &RolloutOptions::default()),
             Command::DropUpload { upload } => self.apply_drop_upload(*upload),
             Command::UseSecret { id, by } => self.apply_use_secret(*id, by),
             Command::RecordCertificate {
@@ -368,15 +358,6 @@ impl ApplyTransaction<'_> {
             Command::DeclareFleet { name, gateway, by } => {
                 self.apply_declare_fleet(name, *gateway, by)
             }
-            Command::PublishWith {
-                publication,
-                upload,
-                options,
-                files,
-            } => self.publish_with_files(&publication.fleet, files.as_ref(), |this| match upload {
-                Some(upload) => this.apply_publish_upload(*upload, publication, options),
-                None => this.apply_publish(publication, options),
-            }),
             Command::StoreFile {
                 fleet,
                 sha256,
@@ -389,28 +370,12 @@ impl ApplyTransaction<'_> {
             Command::SetFreeze { fleet, reason, by } => {
                 self.apply_set_freeze(fleet, reason.as_deref(), by)
             }
-            Command::BeginRollout {
-                fleet,
-                gateway,
-                options,
-                by,
-            } => self.apply_begin_rollout(fleet, *gateway, options, by),
-            Command::SteerRollout {
-                fleet,
-                id,
-                action,
-                by,
-                attended,
-            } => self.apply_steer_rollout(fleet, *id, *action, by, *attended),
             Command::AdvanceRollout {
                 fleet,
                 id,
                 revision,
                 step,
             } => self.apply_advance_rollout(fleet, *id, *revision, step),
-            Command::WithJudgeOptions { options, command } => {
-                self.apply_with_judge_options(options, command)
-            }
             Command::SetJudgeSettings {
                 fleet,
                 settings,
@@ -425,9 +390,16 @@ impl ApplyTransaction<'_> {
             Command::Incident(command) => self.apply_incident_command(command),
             Command::Notification(command) => self.apply_notification_command(command),
             Command::Alerting(command) => self.apply_alerting_command(command),
-            Command::Team { fleet, command } => self.apply_team_command(fleet, command),
+            Command::Change { fleet, command } => self.apply_change_command(fleet, command),
+            Command::Publish(_)
+            | Command::PublishUpload { .. }
+            | Command::PublishWith { .. }
+            | Command::BeginRollout { .. }
+            | Command::SteerRollout { .. }
+            | Command::RetryRollout(_)
+            | Command::WithJudgeOptions { .. }
+            | Command::Team { .. } => self.apply_released_command(command),
             Command::Access(command) => self.apply_access_command(command),
-            Command::RetryRollout(retry) => self.apply_retry_rollout(retry),
             Command::SetLabels { node_id, labels } => self.apply_set_labels(*node_id, labels),
             Command::SetNodeProfile { node_id, profile } => {
                 self.apply_set_node_profile(*node_id, profile)

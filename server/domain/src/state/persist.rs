@@ -5,24 +5,25 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::ClusterState;
+use crate::change::{ChangeCounters, OwnerRecord};
 use crate::record::{decode, encode};
+use crate::table::Format;
 use crate::{
-    AccessSettings, ActiveSecretRecord, AuditAnchor, AuditRecord, AuditTrail, BackupStatus,
-    GossipKeyring, LicenseTracking, RecordDecodeError, RecordKey, SeriesMeta,
+    AccessSettings, ActiveSecretRecord, AuditAnchor, AuditRecord, AuditTrail, BackupStatus, Change,
+    ChangeId, GossipKeyring, LicenseTracking, RecordDecodeError, RecordKey, Rollout, SeriesMeta,
 };
 
 impl ClusterState {
     /// Encodes the record with this key, or returns `None` if it does not exist.
     pub fn encode_record(&self, key: &RecordKey) -> Option<Vec<u8>> {
+        let level = self.meta.feature_level;
         match key {
             RecordKey::Meta => Some(encode(&self.meta)),
             RecordKey::Manager(id) => self.managers.get(id).map(encode),
             RecordKey::Node(id) => self.nodes.get(id).map(encode),
             RecordKey::Recent(id) => self.recent_samples.get(id).map(encode),
             RecordKey::Fleet(name) => self.fleets.get(name).map(encode),
-            RecordKey::Version(fleet, number) => self
-                .version(fleet, *number)
-                .map(|version| encode(version.as_ref())),
+            RecordKey::Version(fleet, number) => self.versions.encode(fleet, number, level),
             RecordKey::License => self.license.as_ref().map(encode),
             RecordKey::Token(id) => self.tokens.get(id).map(encode),
             RecordKey::JoinToken(id) => self.join_tokens.get(id).map(encode),
@@ -46,7 +47,7 @@ impl ClusterState {
                 (self.backup != BackupStatus::default()).then(|| encode(&self.backup))
             }
             RecordKey::Clock => Some(encode(&self.clock)),
-            RecordKey::Changes => Some(encode(&self.changes)),
+            RecordKey::Changes => Some(encode(&self.topics)),
             RecordKey::StagedBody(upload) => self.uploads.get(upload).map(encode),
             RecordKey::StagedChunk(upload, part) => {
                 self.upload_chunks.get(&(*upload, *part)).map(encode)
@@ -83,9 +84,6 @@ impl ClusterState {
             RecordKey::SignInProvider(name) => self.sign_in_providers.get(name).map(encode),
             RecordKey::SignInRule(name) => self.sign_in_rules.get(name).map(encode),
             RecordKey::Enforcement(fleet) => self.enforcements.get(fleet).map(encode),
-            RecordKey::RolloutReview(fleet, id) => {
-                self.reviews.get(&(fleet.clone(), *id)).map(encode)
-            }
             RecordKey::TokenScope(id) => self.token_scopes.get(id).map(encode),
             RecordKey::Drain(id) => self.drains.get(id).map(encode),
             RecordKey::Drift(id) => self.drifts.get(id).map(encode),
@@ -101,33 +99,26 @@ impl ClusterState {
             RecordKey::Policy(fleet) => self.policies.get(fleet).map(encode),
             RecordKey::Freeze(fleet) => self.freezes.get(fleet).map(encode),
             RecordKey::Orders(fleet) => self.orders.get(fleet).map(encode),
-            RecordKey::Rollout(fleet, id) => self.rollout(fleet, *id).map(encode),
+            RecordKey::Rollout(fleet, id) => self.rollouts.encode(fleet, id, level),
             RecordKey::Labels(id) => self.labels.get(id).map(encode),
             RecordKey::RevokedNode(id) => self.revoked_nodes.get(id).map(encode),
             RecordKey::FleetJudge(fleet) => self.fleet_judges.get(fleet).map(encode),
-            RecordKey::RolloutJudge(fleet, id) => {
-                self.rollout_judges.get(&(fleet.clone(), *id)).map(encode)
-            }
             RecordKey::NodeProfile(id) => self.node_profiles.get(id).map(encode),
-            RecordKey::VersionHistory(fleet, number) => self
-                .version_histories
-                .get(&(fleet.clone(), *number))
-                .map(encode),
             RecordKey::Incident(id) => self.incidents.get(id).map(encode),
             RecordKey::IncidentDetails(id) => self.incident_details.get(id).map(encode),
             RecordKey::Objective(fleet, name) => self.objective(fleet, name).map(encode),
             RecordKey::LabelSilence(id) => self.label_silences.get(id).map(encode),
             RecordKey::DestinationRouting(name) => self.routings.get(name).map(encode),
             RecordKey::Team(fleet, name) => self.team(fleet, name).map(encode),
-            RecordKey::TeamQueue(fleet) => self.team_queues.get(fleet).map(encode),
-            RecordKey::TeamPublication(fleet, id) => self
-                .team_publications
-                .get(&(fleet.clone(), *id))
-                .map(encode),
-            RecordKey::VersionTeams(fleet, number) => self
-                .version_teams
-                .get(&(fleet.clone(), *number))
-                .map(encode),
+            RecordKey::TeamChange(fleet, number) => {
+                self.changes.encode(fleet, &ChangeId::Team(*number), level)
+            }
+            RecordKey::PlatformChange(fleet, number) => {
+                self.changes
+                    .encode(fleet, &ChangeId::Platform(*number), level)
+            }
+            RecordKey::Owner(fleet, owner) => self.owners.encode(fleet, owner, level),
+            RecordKey::ChangeCounters(fleet) => self.change_counters.encode(fleet, &(), level),
             RecordKey::Silences => (!self.silences.is_empty()).then(|| encode(&self.silences)),
             RecordKey::Destination(name) => self.destinations.get(name).map(encode),
             RecordKey::AccessList(fleet) => Some(encode(&self.access_lists.get(fleet)?.meta)),
@@ -138,7 +129,12 @@ impl ClusterState {
                 self.access_lists.get(fleet)?.usage.get(digest).map(encode)
             }
             RecordKey::File(fleet, sha256) => self.file(fleet, sha256).map(encode),
-            RecordKey::Bundle(fleet, number) => self.files_of(fleet, *number).as_ref().map(encode),
+            RecordKey::Bundle(..)
+            | RecordKey::VersionHistory(..)
+            | RecordKey::VersionTeams(..)
+            | RecordKey::RolloutJudge(..)
+            | RecordKey::RolloutReview(..)
+            | RecordKey::TeamQueue(_) => self.encode_legacy_record(key),
         }
     }
 
@@ -184,8 +180,8 @@ impl ClusterState {
                 self.fleets.insert(name.clone(), decode(&key, value)?);
             }
             RecordKey::Version(fleet, number) => {
-                let version = Arc::new(decode(&key, value)?);
-                self.add_version(fleet, *number, version);
+                let version = self.with_shared_document(Format::decode(&key, value)?);
+                self.versions.load(fleet, *number, version);
             }
             RecordKey::License => self.license = Some(decode(&key, value)?),
             RecordKey::Token(id) => {
@@ -213,7 +209,7 @@ impl ClusterState {
             RecordKey::Lineage => self.lineage = decode(&key, value)?,
             RecordKey::Backup => self.backup = decode(&key, value)?,
             RecordKey::Clock => self.clock = decode(&key, value)?,
-            RecordKey::Changes => self.changes = decode(&key, value)?,
+            RecordKey::Changes => self.topics = decode(&key, value)?,
             RecordKey::StagedBody(upload) => {
                 self.uploads.insert(*upload, decode(&key, value)?);
             }
@@ -272,10 +268,6 @@ impl ClusterState {
                 self.enforcements
                     .insert(fleet.clone(), decode(&key, value)?);
             }
-            RecordKey::RolloutReview(fleet, id) => {
-                self.reviews
-                    .insert((fleet.clone(), *id), decode(&key, value)?);
-            }
             RecordKey::TokenScope(id) => {
                 self.token_scopes.insert(*id, decode(&key, value)?);
             }
@@ -304,15 +296,11 @@ impl ClusterState {
             }
             RecordKey::Rollout(fleet, id) => {
                 self.rollouts
-                    .insert((fleet.clone(), *id), decode(&key, value)?);
+                    .load(fleet, *id, Rollout::decode(&key, value)?)
             }
             RecordKey::File(fleet, sha256) => {
                 self.files
                     .insert((fleet.clone(), *sha256), decode(&key, value)?);
-            }
-            RecordKey::Bundle(fleet, number) => {
-                self.bundles
-                    .insert((fleet.clone(), *number), decode(&key, value)?);
             }
             RecordKey::Labels(id) => {
                 self.labels.insert(*id, decode(&key, value)?);
@@ -324,16 +312,8 @@ impl ClusterState {
                 self.fleet_judges
                     .insert(fleet.clone(), decode(&key, value)?);
             }
-            RecordKey::RolloutJudge(fleet, id) => {
-                self.rollout_judges
-                    .insert((fleet.clone(), *id), decode(&key, value)?);
-            }
             RecordKey::NodeProfile(id) => {
                 self.node_profiles.insert(*id, decode(&key, value)?);
-            }
-            RecordKey::VersionHistory(fleet, number) => {
-                self.version_histories
-                    .insert((fleet.clone(), *number), decode(&key, value)?);
             }
             RecordKey::Incident(id) => {
                 self.incidents.insert(*id, decode(&key, value)?);
@@ -364,17 +344,24 @@ impl ClusterState {
                 self.teams
                     .insert((fleet.clone(), name.clone()), decode(&key, value)?);
             }
-            RecordKey::TeamQueue(fleet) => {
-                self.team_queues.insert(fleet.clone(), decode(&key, value)?);
+            RecordKey::TeamChange(fleet, _) | RecordKey::PlatformChange(fleet, _) => {
+                let change = Change::decode(&key, value)?;
+                self.changes.load(fleet, change.id, change);
             }
-            RecordKey::TeamPublication(fleet, id) => {
-                self.team_publications
-                    .insert((fleet.clone(), *id), decode(&key, value)?);
+            RecordKey::Owner(fleet, owner) => {
+                self.owners
+                    .load(fleet, owner.clone(), OwnerRecord::decode(&key, value)?)
             }
-            RecordKey::VersionTeams(fleet, number) => {
-                self.version_teams
-                    .insert((fleet.clone(), *number), decode(&key, value)?);
+            RecordKey::ChangeCounters(fleet) => {
+                self.change_counters
+                    .load(fleet, (), ChangeCounters::decode(&key, value)?)
             }
+            RecordKey::Bundle(..)
+            | RecordKey::VersionHistory(..)
+            | RecordKey::VersionTeams(..)
+            | RecordKey::RolloutJudge(..)
+            | RecordKey::RolloutReview(..)
+            | RecordKey::TeamQueue(_) => self.load_legacy_record(key, value)?,
             RecordKey::Silences => self.silences = decode(&key, value)?,
             RecordKey::Destination(name) => {
                 self.destinations.insert(name.clone(), decode(&key, value)?);

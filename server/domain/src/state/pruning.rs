@@ -1,16 +1,12 @@
 //! Prunes a fleet's old versions. Documents take most of the space, so they are dropped first. A version's metadata, such as its
 //! author and time, stays until there are ten thousand newer versions.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use imbl::OrdMap;
 
 use super::{ApplyTransaction, ClusterState};
-use crate::{
-    Command, CommandError, CommandOutput, EventKind, FleetName, NodeState, RecordKey,
-    VersionRecord, VersionStatus,
-};
+use crate::{Command, CommandError, CommandOutput, EventKind, FleetName, NodeState, VersionStatus};
 
 /// The default number of documents that a fleet retains.
 pub const DEFAULT_KEEP_VERSIONS: u32 = 100;
@@ -50,16 +46,18 @@ impl ClusterState {
     fn prunable(&self, fleet: &FleetName, keep: u32) -> PrunableVersions {
         let keep = u64::from(keep.max(MIN_KEEP_VERSIONS));
         let newest = self.fleets.get(fleet).map_or(0, |fleet| fleet.newest);
-        let Some(versions) = self.versions.get(fleet).filter(|_| newest > keep) else {
+        if newest <= keep {
             return PrunableVersions::default();
-        };
+        }
         let mut needed = self.needed_versions(fleet);
-        needed.extend(self.newest_distinct(versions, keep));
-        let is_prunable = |(number, _): &(&u64, &Arc<VersionRecord>)| {
-            **number + keep <= newest && !needed.contains(*number)
-        };
+        needed.extend(self.newest_distinct(fleet, keep));
+        let old = self
+            .versions
+            .of(fleet)
+            .take_while(|version| version.number + keep <= newest);
         let mut prunable = PrunableVersions::default();
-        for (number, version) in versions.range(..=newest - keep).filter(is_prunable) {
+        for version in old.filter(|version| !needed.contains(&version.number)) {
+            let number = &version.number;
             if version.has_document() {
                 prunable.documents.push(*number);
             }
@@ -72,12 +70,12 @@ impl ClusterState {
 
     /// Returns the newest version of each of the last `keep` distinct documents, so that publishing one document repeatedly does
     /// not evict the other rollback targets.
-    fn newest_distinct(&self, versions: &OrdMap<u64, Arc<VersionRecord>>, keep: u64) -> Vec<u64> {
+    fn newest_distinct(&self, fleet: &FleetName, keep: u64) -> Vec<u64> {
         if self.meta.feature_level < DISTINCT_LEVEL {
             return Vec::new();
         }
         let mut seen = BTreeSet::new();
-        let newest = versions.values().rev().filter(|it| it.has_document());
+        let newest = self.versions(fleet).filter(|it| it.has_document());
         let newest_distinct = newest.filter(|version| seen.insert(version.digest));
         let newest_distinct = newest_distinct.take(usize::try_from(keep).unwrap_or(usize::MAX));
         newest_distinct.map(|version| version.number).collect()
@@ -94,8 +92,6 @@ impl ClusterState {
     /// Returns the versions that must not be pruned: rollback candidates, and any version served by, refused by or assigned to a
     /// node. Removed nodes are ignored.
     fn needed_versions(&self, fleet: &FleetName) -> BTreeSet<u64> {
-        let teams = self.teams(fleet);
-        let team_targets = teams.filter_map(|(team, _)| self.team_rollback_target(fleet, team));
         let nodes = self.nodes_of(fleet);
         nodes
             .filter(|node| node.state != NodeState::Removed)
@@ -110,7 +106,8 @@ impl ClusterState {
             .chain([self.serving_version(fleet)])
             .chain(self.rollback_target(fleet))
             .chain(self.fallback_version(fleet))
-            .chain(team_targets)
+            .chain(self.versions_of_changes(fleet))
+            .chain(self.legacy_rollback_targets(fleet))
             .collect()
     }
 }
@@ -128,28 +125,19 @@ impl ApplyTransaction<'_> {
         let mut prunable = self.state.prunable(fleet, keep);
         prunable.documents.truncate(MAX_PRUNED_PER_ENTRY);
         prunable.records.truncate(MAX_PRUNED_PER_ENTRY);
-        let Some(versions) = self.state.versions.get_mut(fleet) else {
-            return Ok(CommandOutput::Unchanged);
-        };
+        let drops_references = self.state.has_change_level();
         for number in &prunable.documents {
-            if let Some(version) = versions.get_mut(number) {
-                Arc::make_mut(version).body = Bytes::new();
-            }
+            self.state.versions.update(fleet, number, |version| {
+                version.body = Bytes::new();
+                if drops_references {
+                    version.files = None;
+                    version.parts.clear();
+                }
+            });
         }
         for number in &prunable.records {
-            versions.remove(number);
-        }
-        for number in &prunable.records {
-            self.remove_history(fleet, *number);
-        }
-        let pruned: BTreeSet<_> = prunable
-            .documents
-            .iter()
-            .chain(&prunable.records)
-            .copied()
-            .collect();
-        for number in pruned {
-            self.mark_changed_unique(RecordKey::Version(fleet.clone(), number));
+            self.detach_side_records(fleet, *number);
+            self.state.versions.remove(fleet, number);
         }
         let (Some(first), Some(last)) = (prunable.documents.first(), prunable.documents.last())
         else {

@@ -67,7 +67,7 @@ impl ClusterState {
     }
 
     pub fn version(&self, fleet: &FleetName, number: u64) -> Option<&Arc<VersionRecord>> {
-        self.versions.get(fleet)?.get(&number)
+        self.versions.get(fleet, &number)
     }
 
     pub fn version_by_digest(
@@ -89,8 +89,7 @@ impl ClusterState {
 
     /// A fleet's versions, newest first.
     pub fn versions(&self, fleet: &FleetName) -> impl Iterator<Item = &Arc<VersionRecord>> {
-        let versions = self.versions.get(fleet).into_iter();
-        versions.flat_map(|versions| versions.values().rev())
+        self.versions.of(fleet).rev()
     }
 
     pub fn license(&self) -> Option<&LicenseRecord> {
@@ -161,17 +160,17 @@ impl ClusterState {
 
     /// Whether events after `index` have been pruned, so that a stream cannot resume from there.
     pub fn has_pruned_events_after(&self, index: u64) -> bool {
-        index < self.changes.events_pruned_through
+        index < self.topics.events_pruned_through
     }
 
     /// The lowest log index after which all events are still retained.
     pub fn oldest_event_index(&self) -> u64 {
-        self.changes.events_pruned_through
+        self.topics.events_pruned_through
     }
 
     /// Log index of the last change of a topic; 0 before the first.
     pub fn modified_index(&self, topic: WatchTopic) -> u64 {
-        self.changes.modified.get(&topic).copied().unwrap_or(0)
+        self.topics.modified.get(&topic).copied().unwrap_or(0)
     }
 
     /// Identifies the group secret in use.

@@ -5,16 +5,20 @@ use crate::{AuditTrail, RecordKey, WindowKey};
 
 impl ClusterState {
     pub(super) fn keys(&self) -> impl Iterator<Item = RecordKey> + '_ {
+        // A single chain would exceed the compiler's recursion limit in the crates that use it.
+        let groups: [Box<dyn Iterator<Item = RecordKey> + Send>; 2] =
+            [Box::new(self.group_keys()), Box::new(self.fleet_keys())];
+        groups.into_iter().flatten()
+    }
+
+    fn group_keys(&self) -> impl Iterator<Item = RecordKey> + '_ {
         let window = |key: &WindowKey| RecordKey::Window(key.clone());
         std::iter::once(RecordKey::Meta)
             .chain(self.managers.keys().copied().map(RecordKey::Manager))
             .chain(self.nodes.keys().copied().map(RecordKey::Node))
             .chain(self.recent_samples.keys().copied().map(RecordKey::Recent))
             .chain(self.fleets.keys().cloned().map(RecordKey::Fleet))
-            .chain(self.versions.iter().flat_map(|(fleet, versions)| {
-                let numbers = versions.keys().copied();
-                numbers.map(|number| RecordKey::Version(fleet.clone(), number))
-            }))
+            .chain(self.versions.keys())
             .chain(self.license.iter().map(|_| RecordKey::License))
             .chain(self.tokens.keys().copied().map(RecordKey::Token))
             .chain(self.join_tokens.keys().copied().map(RecordKey::JoinToken))
@@ -94,23 +98,26 @@ impl ClusterState {
                     .map(RecordKey::FleetGateway),
             )
             .chain([RecordKey::Troubles])
-            .chain(self.policies.keys().cloned().map(RecordKey::Policy))
+    }
+
+    fn fleet_keys(&self) -> impl Iterator<Item = RecordKey> + '_ {
+        self.policies
+            .keys()
+            .cloned()
+            .map(RecordKey::Policy)
             .chain(self.freezes.keys().cloned().map(RecordKey::Freeze))
             .chain(self.orders.keys().cloned().map(RecordKey::Orders))
-            .chain((self.rollouts.keys()).map(|(fleet, id)| RecordKey::Rollout(fleet.clone(), *id)))
+            .chain(self.rollouts.keys())
             .chain(self.labels.keys().copied().map(RecordKey::Labels))
             .chain((self.files.keys()).map(|it| RecordKey::File(it.0.clone(), it.1)))
-            .chain((self.bundles.keys()).map(|it| RecordKey::Bundle(it.0.clone(), it.1)))
+            .chain(self.bundle_keys())
             .chain(
                 self.node_profiles
                     .keys()
                     .copied()
                     .map(RecordKey::NodeProfile),
             )
-            .chain(
-                (self.version_histories.keys())
-                    .map(|it| RecordKey::VersionHistory(it.0.clone(), it.1)),
-            )
+            .chain(self.history_keys())
             .chain(
                 self.revoked_nodes
                     .keys()
@@ -118,9 +125,7 @@ impl ClusterState {
                     .map(RecordKey::RevokedNode),
             )
             .chain(self.fleet_judges.keys().cloned().map(RecordKey::FleetJudge))
-            .chain(
-                (self.rollout_judges.keys()).map(|it| RecordKey::RolloutJudge(it.0.clone(), it.1)),
-            )
+            .chain(self.rollout_judge_keys())
             .chain(self.incidents.keys().copied().map(RecordKey::Incident))
             .chain([RecordKey::Silences])
             .chain(
@@ -142,7 +147,16 @@ impl ClusterState {
             }))
             .chain(self.identity_keys())
             .chain(self.alerting_keys())
-            .chain(self.team_keys())
+            .chain(
+                self.teams
+                    .keys()
+                    .map(|(fleet, name)| RecordKey::Team(fleet.clone(), name.clone())),
+            )
+            .chain(self.team_queue_keys())
+            .chain(self.changes.keys())
+            .chain(self.version_team_keys())
+            .chain(self.owners.keys())
+            .chain(self.change_counters.keys())
     }
 
     fn audit_keys(&self, trail: AuditTrail) -> impl Iterator<Item = RecordKey> + '_ {
@@ -155,7 +169,6 @@ impl ClusterState {
         let details = self.token_details.keys().copied();
         let providers = self.sign_in_providers.keys().cloned();
         let rules = self.sign_in_rules.keys().cloned();
-        let reviews = self.reviews.keys().cloned();
         details
             .map(RecordKey::TokenDetails)
             .chain([RecordKey::AccessSettings])
@@ -167,7 +180,7 @@ impl ClusterState {
                     .cloned()
                     .map(RecordKey::Enforcement),
             )
-            .chain(reviews.map(|(fleet, id)| RecordKey::RolloutReview(fleet, id)))
+            .chain(self.review_keys())
             .chain(self.audit_keys(AuditTrail::Access))
             .chain(self.audit_keys(AuditTrail::Refusals))
     }

@@ -1,19 +1,16 @@
-//! Applies a rollout's steps: those that the leader plans, and the actions that operators request.
+//! Applies the steps of a rollout that the leader plans.
 
-use super::rollouts::RolloutTarget;
+use std::sync::Arc;
+
 use super::{ApplyTransaction, plural};
 use crate::rollout::WATCH_MS;
 use crate::{
-    CommandError, CommandOutput, EventKind, FleetName, Rollout, RolloutAction, RolloutChange,
-    RolloutOptions, RolloutPhase, RolloutPolicy, RolloutReason, RolloutRetry, RolloutStep,
-    TrafficComparison,
+    CommandError, CommandOutput, EventKind, FleetName, Rollout, RolloutChange, RolloutPhase,
+    RolloutReason, RolloutStep, TrafficComparison,
 };
 
-/// Maximum number of findings that operators can accept for one rollout.
-const MAX_ACCEPTED_FINDINGS: usize = 100;
-
 impl ApplyTransaction<'_> {
-    fn rollout(&self, fleet: &FleetName, id: u64) -> Result<Rollout, CommandError> {
+    pub(super) fn rollout(&self, fleet: &FleetName, id: u64) -> Result<Rollout, CommandError> {
         self.state.ensure_fleet(fleet)?;
         let found = self.state.rollout(fleet, id);
         let mut rollout = Rollout::clone(found.ok_or(CommandError::NoSuchRollout(id))?);
@@ -46,7 +43,7 @@ impl ApplyTransaction<'_> {
         }
         let it = &mut rollout;
         if let RolloutStep::WithDetails(_, details) = step {
-            self.store_details(it, details);
+            Arc::make_mut(&mut it.judge).details = Some((it.batch_index, details.clone()));
         }
         match step.without_details() {
             RolloutStep::WithDetails(..) => {}
@@ -94,66 +91,6 @@ impl ApplyTransaction<'_> {
         Ok(CommandOutput::Done)
     }
 
-    pub(super) fn apply_steer_rollout(
-        &mut self,
-        fleet: &FleetName,
-        id: u64,
-        action: RolloutAction,
-        by: &str,
-        attended: bool,
-    ) -> Result<CommandOutput, CommandError> {
-        let mut rollout = self.rollout(fleet, id)?;
-        if action == RolloutAction::Approve && self.state.awaits_review(&rollout) {
-            return Ok(self.approve_content(rollout, by));
-        }
-        if !rollout.allows(action) {
-            return Err(action_not_allowed(&rollout, action));
-        }
-        let (it, by) = (&mut rollout, by.to_owned());
-        let subject = it.subject();
-        match action {
-            RolloutAction::Pause => {
-                let text = format!("{by} paused the rollout of {subject}");
-                self.emit_rollout_event(it, EventKind::RolloutPaused, text);
-                it.reason = Some(RolloutReason::Paused { by });
-            }
-            RolloutAction::Resume => {
-                let text = format!("{by} resumed the rollout of {subject}");
-                self.emit_rollout_event(it, EventKind::RolloutResumed, text);
-                self.resume_rollout(it);
-            }
-            RolloutAction::Approve => {
-                if let Some(reason) = self.state.suspicion_before_approval(it) {
-                    return Err(CommandError::RolloutState(format!(
-                        "cannot approve the rollout of {subject} while a regression is suspected ({reason}); wait until it is confirmed or dismissed, which takes about three minutes at most, or abort"
-                    )));
-                }
-                self.emit_rollout_event(
-                    it,
-                    EventKind::RolloutResumed,
-                    format!("{by} approved {subject}"),
-                );
-                it.reason = None;
-                self.next_batch(it);
-            }
-            RolloutAction::Abort => {
-                // Only an abort by a person, or after completion, marks the configuration as faulty. A deployment pipeline also
-                // aborts when it merely times out.
-                let is_judgement = attended || it.phase == RolloutPhase::Complete;
-                self.fail_rollout(it, RolloutReason::Aborted { by }, is_judgement);
-            }
-            RolloutAction::Retry => {
-                let options = RolloutOptions {
-                    attended,
-                    ..self.inheritable_options(&rollout)
-                };
-                return self.retry(rollout, &options, &by);
-            }
-        }
-        self.store_rollout(rollout);
-        Ok(CommandOutput::Rollout { id })
-    }
-
     pub(super) fn enter(&self, rollout: &mut Rollout, phase: RolloutPhase) {
         rollout.phase = phase;
         rollout.since_ms = self.now;
@@ -166,7 +103,9 @@ impl ApplyTransaction<'_> {
         if rollout.batch_index == 0 && rollout.rules.approval && has_more {
             // Leave `since_ms` unchanged, so that the comparison continues while approval is pending.
             rollout.phase = RolloutPhase::AwaitingApproval;
-            rollout.batches[0].passed = true;
+            if let Some(canary) = rollout.batches.first_mut() {
+                canary.passed = true;
+            }
             let text = format!(
                 "{} is on the first nodes and awaits approval",
                 rollout.subject()
@@ -176,7 +115,7 @@ impl ApplyTransaction<'_> {
         self.next_batch(rollout);
     }
 
-    fn next_batch(&mut self, rollout: &mut Rollout) {
+    pub(super) fn next_batch(&mut self, rollout: &mut Rollout) {
         let is_quiet = rollout.comparison().is_some_and(|it| it.quiet);
         if let Some(batch) = rollout.batches.get_mut(rollout.batch_index) {
             batch.passed = true;
@@ -287,179 +226,10 @@ impl ApplyTransaction<'_> {
         rollout.ended_ms = None;
         self.enter(rollout, RolloutPhase::RollingBack);
     }
-
-    /// Resumes a paused or halted rollout. The operator has seen why it stopped, so the same reason does not stop it again.
-    fn resume_rollout(&mut self, rollout: &mut Rollout) {
-        let reason = rollout.reason.take();
-        if rollout.phase == RolloutPhase::Halted {
-            rollout.barred = false;
-            self.enter(rollout, RolloutPhase::Switching);
-        } else if rollout.phase == RolloutPhase::Preparing {
-            rollout.since_ms = self.now;
-        }
-        match reason {
-            None | Some(RolloutReason::Paused { .. }) => {}
-            Some(reason) if reason.is_switch_failure() => {
-                let nodes: Vec<_> = reason.node().map(|it| it.id).into_iter().collect();
-                self.exclude_members(rollout, &nodes);
-            }
-            Some(reason) if rollout.accepted.len() < MAX_ACCEPTED_FINDINGS => {
-                rollout.accepted.push(reason)
-            }
-            Some(_) => {}
-        }
-    }
-
-    pub(super) fn apply_retry_rollout(
-        &mut self,
-        retry: &RolloutRetry,
-    ) -> Result<CommandOutput, CommandError> {
-        let mut failed = self.rollout(&retry.fleet, retry.id)?;
-        if !failed.allows(RolloutAction::Retry) {
-            return Err(action_not_allowed(&failed, RolloutAction::Retry));
-        }
-        let subject = failed.subject();
-        if !failed.is_latest {
-            return Err(CommandError::RolloutState(format!(
-                "a newer publication followed {subject}, so no retry begins and its options would have no effect: publish the content again with them"
-            )));
-        }
-        if retry.accept {
-            let reason = failed.reason.clone().filter(RolloutReason::is_judgement);
-            let reason = reason.filter(|_| failed.accepted.len() < MAX_ACCEPTED_FINDINGS);
-            failed.accepted.push(reason.ok_or_else(|| {
-                CommandError::RolloutState(format!(
-                    "no finding stopped {subject}, so there is none to accept: retry without --accept"
-                ))
-            })?);
-        }
-        let requested = &retry.options;
-        let before = self.inheritable_options(&failed);
-        let options = RolloutOptions {
-            policy: requested.policy.clone().or(before.policy.clone()),
-            urgent: requested.urgent.clone().or_else(|| {
-                before
-                    .urgent
-                    .clone()
-                    .filter(|_| requested.policy == RolloutPolicy::default())
-            }),
-            removals_confirmed: requested.removals_confirmed || before.removals_confirmed,
-            attended: requested.attended,
-            ..before.clone()
-        };
-        self.retry(failed, &options, &retry.by)
-    }
-
-    /// The options that a retry takes over. Under a binding policy it takes no deviations, because
-    /// an admin may have allowed them only for the failed rollout.
-    fn inheritable_options(&self, failed: &Rollout) -> RolloutOptions {
-        if self.binding.is_none() {
-            return failed.options.clone();
-        }
-        RolloutOptions {
-            rollback_to: failed.options.rollback_to,
-            needs_preparing: failed.options.needs_preparing,
-            ..RolloutOptions::default()
-        }
-    }
-
-    fn retry(
-        &mut self,
-        mut failed: Rollout,
-        options: &RolloutOptions,
-        by: &str,
-    ) -> Result<CommandOutput, CommandError> {
-        let (fleet, mut id) = (failed.fleet.clone(), failed.id);
-        if failed.change == RolloutChange::Version
-            && self.state.is_team_version(&fleet, failed.version)
-        {
-            return Err(CommandError::TeamState(format!(
-                "{} is a batch of teams, which have been told its outcome: each retries with `config publish --team NAME --retry`",
-                failed.subject()
-            )));
-        }
-        let retry_target = failed.is_latest.then_some(RolloutTarget {
-            change: failed.change,
-            version: failed.version,
-            digest: failed.digest,
-        });
-        match retry_target {
-            Some(_) => {
-                self.state.ensure_unfrozen(&fleet, options)?;
-                if self.state.has_judge_options() {
-                    self.state.ensure_canary(&fleet, failed.change, options)?;
-                }
-            }
-            None => {
-                let text = format!("{by} allowed the content of {} again", failed.subject());
-                self.emit_rollout_event(&failed, EventKind::RolloutResumed, text);
-            }
-        }
-        failed.barred = false;
-        let mut accepted = Vec::new();
-        if self.binding.is_none() {
-            self.inherit_judge_options(&failed);
-            accepted.clone_from(&failed.accepted);
-        }
-        let author = self
-            .state
-            .review(&failed)
-            .map(|review| review.author.clone());
-        accepted.retain(|it| it.is_judgement() && self.state.has_judge_options());
-        self.store_rollout(failed);
-        if let Some(target) = retry_target {
-            id = self.begin_rollout(&fleet, target, options, by);
-            let started = self.rollout(&fleet, id)?;
-            if let Some(author) = author {
-                self.keep_author(&started, author);
-            }
-            if !accepted.is_empty() {
-                self.store_rollout(Rollout {
-                    accepted,
-                    ..started
-                });
-            }
-        }
-        Ok(CommandOutput::Rollout { id })
-    }
 }
 
 fn store_comparison(rollout: &mut Rollout, comparison: Option<&TrafficComparison>) {
     if let Some(batch) = rollout.batches.get_mut(rollout.batch_index) {
         batch.comparison = comparison.cloned();
     }
-}
-
-fn action_not_allowed(rollout: &Rollout, action: RolloutAction) -> CommandError {
-    let status = match rollout.phase {
-        _ if rollout.is_paused() => "is paused",
-        RolloutPhase::Preparing | RolloutPhase::Switching => "is under way",
-        RolloutPhase::Verifying => "is being verified",
-        RolloutPhase::AwaitingApproval => "awaits approval",
-        RolloutPhase::Halted => "has halted",
-        RolloutPhase::RollingBack => "is going back",
-        RolloutPhase::RolledBack => "was rolled back",
-        RolloutPhase::Complete => "is complete",
-        RolloutPhase::Superseded => "gave way to a newer one",
-    };
-    let allowed = RolloutAction::ALL
-        .into_iter()
-        .filter(|it| rollout.allows(*it));
-    let allowed: Vec<_> = allowed.map(RolloutAction::verb).collect();
-    let advice = match (allowed.as_slice(), action, rollout.phase) {
-        ([], RolloutAction::Abort, RolloutPhase::Complete) => match rollout.change {
-            RolloutChange::Version => "; `config rollback` goes back".into(),
-            RolloutChange::Gateway(_) => "; `fleets gateway` changes the engine again".into(),
-            RolloutChange::Restart => String::new(),
-        },
-        ([first @ .., last], ..) if first.len() > 1 => {
-            format!("; you can {} or {last} it", first.join(", "))
-        }
-        ([], ..) => String::new(),
-        (allowed, ..) => format!("; you can {} it", allowed.join(" or ")),
-    };
-    let (verb, subject) = (action.verb(), rollout.subject());
-    CommandError::RolloutState(format!(
-        "cannot {verb} the rollout of {subject}, which {status}{advice}"
-    ))
 }

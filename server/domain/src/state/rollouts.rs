@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use super::{ApplyTransaction, ClusterState, plural};
-use crate::rollout::effective_policy;
+use crate::change::BatchProgress;
+use crate::rollout::{RolloutJudgeRecord, effective_policy};
 use crate::{
-    CommandError, CommandOutput, Digest, EventKind, FleetName, GatewayKind, NodeId, RecordKey,
-    Rollout, RolloutChange, RolloutOptions, RolloutPhase, plan_batches,
+    ChangeId, CommandError, EventKind, FleetName, JudgeOptions, NodeId, Rollout, RolloutChange,
+    RolloutOptions, RolloutPhase, RolloutReason, plan_batches,
 };
 
 /// Maximum number of rollouts retained per fleet. The oldest is evicted first. Failed rollouts that block their configuration
@@ -16,12 +17,17 @@ const MAX_ROLLOUTS_PER_FLEET: usize = 50;
 /// Below this level, the commands in rejections omit the fleet `default`.
 const NAMED_FLEET_LEVEL: u32 = 14;
 
-/// The change that a new rollout makes, and the version that nodes serve afterwards.
-#[derive(Clone, Copy)]
-pub(super) struct RolloutTarget {
+pub(super) struct NewRollout {
     pub change: RolloutChange,
+    /// The version that nodes serve afterwards.
     pub version: u64,
-    pub digest: Digest,
+    pub author: String,
+    pub options: RolloutOptions,
+    pub judge: JudgeOptions,
+    pub accepted: Vec<RolloutReason>,
+    pub changes: Vec<ChangeId>,
+    /// Whether the canaries of a superseded rollout switch to this one without going back first.
+    pub keeps_canaries: bool,
 }
 
 impl ClusterState {
@@ -34,21 +40,63 @@ impl ClusterState {
         rollout.command(verb)
     }
 
+    pub(crate) fn busy_error(&self, running: &Rollout) -> CommandError {
+        CommandError::RolloutState(format!(
+            "{} is still being rolled out: wait for it, or end it with `{}`",
+            running.subject(),
+            self.suggested_command(running, "abort")
+        ))
+    }
+
+    pub(crate) fn failed_content_error(&self, failed: &Rollout) -> CommandError {
+        let reason = failed.reason.as_ref().map(RolloutReason::to_string);
+        CommandError::FailedContent {
+            version: failed.version,
+            reason: reason.unwrap_or_default(),
+            retry: self.suggested_command(failed, "retry"),
+        }
+    }
+
     /// A fleet's rollouts, newest first.
-    pub fn rollouts(&self, fleet: &FleetName) -> impl Iterator<Item = &Arc<Rollout>> {
-        let all = self
-            .rollouts
-            .range((fleet.clone(), 0)..=(fleet.clone(), u64::MAX));
-        all.rev().map(|(_, rollout)| rollout)
+    pub fn rollouts(&self, fleet: &FleetName) -> impl Iterator<Item = &Arc<Rollout>> + use<'_> {
+        self.rollouts.of(fleet).rev()
     }
 
     pub fn rollout(&self, fleet: &FleetName, id: u64) -> Option<&Arc<Rollout>> {
-        self.rollouts.get(&(fleet.clone(), id))
+        self.rollouts.get(fleet, &id)
     }
 
-    /// The fleet's newest rollout, or `None` if a later version was published to all nodes at once, without a rollout.
+    /// The rollout that started last, or `None` if a later version went to all nodes at once.
     pub fn latest_rollout(&self, fleet: &FleetName) -> Option<&Arc<Rollout>> {
-        self.rollouts(fleet).next().filter(|it| it.is_latest)
+        self.rollouts(fleet).find(|rollout| rollout.is_latest)
+    }
+
+    /// The rollout that is under way, else one that is parked, else the latest.
+    pub fn current_rollout(&self, fleet: &FleetName) -> Option<&Arc<Rollout>> {
+        let latest = self.latest_rollout(fleet);
+        let parked = self.rollouts(fleet).find(|rollout| rollout.is_parked());
+        latest
+            .filter(|latest| !latest.is_finished())
+            .or(parked)
+            .or(latest)
+    }
+
+    /// The rollout with this id, or the later one in which its change goes on.
+    pub fn continued_rollout(
+        &self,
+        fleet: &FleetName,
+        id: u64,
+    ) -> Result<&Arc<Rollout>, CommandError> {
+        self.ensure_fleet(fleet)?;
+        let rollout = self
+            .rollout(fleet, id)
+            .ok_or(CommandError::NoSuchRollout(id))?;
+        let change = self
+            .changes_in(rollout)
+            .find(|change| !change.rules().is_batched);
+        Ok(change
+            .and_then(|change| self.rollout(fleet, change.rollout?))
+            .unwrap_or(rollout))
     }
 
     /// The newest staged rollout of this version, if any.
@@ -82,96 +130,22 @@ impl ClusterState {
 }
 
 impl ApplyTransaction<'_> {
-    pub(super) fn apply_begin_rollout(
-        &mut self,
-        fleet: &FleetName,
-        gateway: Option<GatewayKind>,
-        options: &RolloutOptions,
-        by: &str,
-    ) -> Result<CommandOutput, CommandError> {
-        self.state.ensure_fleet(fleet)?;
-        self.state.ensure_unfrozen(fleet, options)?;
-        let change = gateway.map_or(RolloutChange::Restart, RolloutChange::Gateway);
-        self.state.ensure_canary(fleet, change, options)?;
-        if let Some(other) = self
-            .state
-            .latest_rollout(fleet)
-            .filter(|it| !it.is_finished())
-        {
-            return Err(CommandError::RolloutState(format!(
-                "{} is still being rolled out: wait for it, or end it with `{}`",
-                other.subject(),
-                self.state.suggested_command(other, "abort")
-            )));
-        }
-        let number = self.state.serving_version(fleet);
-        let Some(version) = self.state.version(fleet, number) else {
-            let text = format!("fleet {fleet} has no version yet: publish one first");
-            return Err(CommandError::RolloutState(text));
-        };
-        let target = RolloutTarget {
-            change,
-            version: number,
-            digest: version.digest,
-        };
-        let id = self.begin_rollout(fleet, target, options, by);
-        Ok(CommandOutput::Rollout { id })
-    }
-
     /// Starts a rollout that supersedes the previous one, and returns its id. The previous rollout's nodes, except its canaries,
     /// are rolled back first, so that the fleet's nodes are never assigned three different versions at once.
-    pub(super) fn begin_rollout(
-        &mut self,
-        fleet: &FleetName,
-        target: RolloutTarget,
-        options: &RolloutOptions,
-        author: &str,
-    ) -> u64 {
-        let RolloutTarget {
-            change,
-            version,
-            digest,
-        } = target;
+    pub(super) fn begin_rollout(&mut self, fleet: &FleetName, new: NewRollout) -> u64 {
         let previous = self
             .state
-            .rollouts(fleet)
-            .next()
-            .map(|it| Rollout::clone(it));
-        let id = previous.as_ref().map_or(1, |it| it.id + 1);
-        let previous = previous.filter(|it| it.is_latest);
+            .latest_rollout(fleet)
+            .map(|latest| Rollout::clone(latest));
         let unfinished = previous.as_ref().filter(|it| {
             it.change == RolloutChange::Version
                 && (it.is_in_progress() || it.phase == RolloutPhase::Halted)
         });
-        // Canaries must not stay on an unjudged version for as long as a review takes.
         let canaries = match unfinished {
-            Some(unfinished) if !self.needs_second_person() => switched_canaries(unfinished),
+            Some(unfinished) if new.keeps_canaries => switched_canaries(unfinished),
             _ => Vec::new(),
         };
-        let plan = plan_batches(self.state, fleet, change, options, &canaries);
-        let rollout = Rollout {
-            fleet: fleet.clone(),
-            id,
-            revision: 0,
-            change,
-            version,
-            digest,
-            from: self.state.serving_version(fleet),
-            author: author.into(),
-            options: options.clone(),
-            rules: plan.rules,
-            batches: plan.batches,
-            batch_index: 0,
-            phase: RolloutPhase::Preparing,
-            since_ms: self.now,
-            started_ms: self.now,
-            ended_ms: None,
-            watched_until_ms: None,
-            reason: None,
-            accepted: Vec::new(),
-            barred: false,
-            is_latest: true,
-        };
+        let rollout = self.new_rollout(fleet, new, &canaries);
         if let Some(unfinished) = unfinished {
             let is_carried = |id| rollout.members().any(|it| it.carried && it.id == id);
             self.order_rollback(unfinished, |it| {
@@ -181,12 +155,57 @@ impl ApplyTransaction<'_> {
         if let Some(previous) = previous {
             self.supersede(previous, &rollout.subject());
         }
-        self.store_judge_options(&rollout);
-        self.store_new_review(&rollout);
+        let id = rollout.id;
         self.emit_rollout_event(&rollout, EventKind::RolloutStarted, start_message(&rollout));
         self.store_rollout(rollout);
         self.prune_rollouts(fleet);
         id
+    }
+
+    pub(super) fn new_rollout(
+        &self,
+        fleet: &FleetName,
+        new: NewRollout,
+        canaries: &[NodeId],
+    ) -> Rollout {
+        let state = &*self.state;
+        let plan = plan_batches(state, fleet, new.change, &new.options, canaries);
+        Rollout {
+            fleet: fleet.clone(),
+            id: state
+                .rollouts(fleet)
+                .next()
+                .map_or(1, |newest| newest.id + 1),
+            revision: 0,
+            change: new.change,
+            version: new.version,
+            digest: state
+                .version(fleet, new.version)
+                .map(|version| version.digest)
+                .unwrap_or_default(),
+            from: state.serving_version(fleet),
+            author: new.author,
+            options: new.options,
+            rules: plan.rules,
+            batches: plan.batches,
+            batch_index: 0,
+            phase: RolloutPhase::Preparing,
+            since_ms: self.now,
+            started_ms: self.now,
+            ended_ms: None,
+            watched_until_ms: None,
+            reason: None,
+            accepted: new.accepted,
+            barred: false,
+            is_latest: true,
+            judge: Arc::new(RolloutJudgeRecord {
+                options: state.effective_judge_options(fleet, &new.judge),
+                requested: new.judge,
+                details: None,
+            }),
+            changes: new.changes,
+            progress_ms: 0,
+        }
     }
 
     pub(super) fn supersede(&mut self, mut rollout: Rollout, successor: &str) {
@@ -220,23 +239,18 @@ impl ApplyTransaction<'_> {
 
     pub(super) fn store_rollout(&mut self, mut rollout: Rollout) {
         rollout.revision += 1;
-        let (fleet, id) = (rollout.fleet.clone(), rollout.id);
-        self.mark_changed(RecordKey::Rollout(fleet.clone(), id));
-        self.state.rollouts.insert((fleet, id), Arc::new(rollout));
+        let stored = self.state.rollout(&rollout.fleet, rollout.id);
+        if self.state.has_change_level()
+            && stored.is_none_or(|stored| BatchProgress::of(stored) != BatchProgress::of(&rollout))
+        {
+            rollout.progress_ms = self.now;
+        }
+        self.state
+            .rollouts
+            .insert(&rollout.fleet.clone(), rollout.id, rollout);
     }
 
-    pub(super) fn remove_rollout(&mut self, fleet: &FleetName, id: u64) {
-        if (self.state.rollout_judges.remove(&(fleet.clone(), id))).is_some() {
-            self.mark_changed(RecordKey::RolloutJudge(fleet.clone(), id));
-        }
-        if self.state.reviews.remove(&(fleet.clone(), id)).is_some() {
-            self.mark_changed(RecordKey::RolloutReview(fleet.clone(), id));
-        }
-        self.state.rollouts.remove(&(fleet.clone(), id));
-        self.mark_changed(RecordKey::Rollout(fleet.clone(), id));
-    }
-
-    fn prune_rollouts(&mut self, fleet: &FleetName) {
+    pub(super) fn prune_rollouts(&mut self, fleet: &FleetName) {
         let all: Vec<_> = self.state.rollouts(fleet).collect();
         if all.len() <= MAX_ROLLOUTS_PER_FLEET {
             return;
@@ -246,9 +260,10 @@ impl ApplyTransaction<'_> {
         let oldest = all
             .iter()
             .rev()
-            .find(|it| !(it.barred && should_retain_barred));
+            .find(|it| it.is_finished() && !it.is_latest && !(it.barred && should_retain_barred));
         if let Some(id) = oldest.map(|it| it.id) {
-            self.remove_rollout(fleet, id);
+            self.remove_review(fleet, id);
+            self.state.rollouts.remove(fleet, &id);
         }
     }
 }

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use super::{ApplyTransaction, ClusterState};
 use crate::{
-    Digest, EventKind, FleetName, NodeRecord, NodeState, RecordKey, Rollout, RolloutChange,
-    RolloutPhase, SERVING_LEVEL, VersionHistory, VersionRecord, VersionStatus,
+    Digest, EventKind, FleetName, NodeRecord, NodeState, Rollout, RolloutChange, RolloutPhase,
+    SERVING_LEVEL, VersionHistory, VersionRecord, VersionStatus,
 };
 
 impl ClusterState {
@@ -18,6 +18,31 @@ impl ClusterState {
     /// be assigned another.
     pub fn serving_version(&self, fleet: &FleetName) -> u64 {
         self.base_order(fleet).version
+    }
+
+    pub(crate) fn serves(&self, fleet: &FleetName, digest: Digest) -> bool {
+        let serving = self.version(fleet, self.serving_version(fleet));
+        serving.is_some_and(|serving| serving.digest == digest)
+    }
+
+    /// Whether the fleet served this content before its current one. Versions that repeat the
+    /// current content do not count, so that publishing it again leaves the way back open.
+    pub(crate) fn is_previous_content(
+        &self,
+        fleet: &FleetName,
+        digest: Digest,
+        excludes_rolled_back: bool,
+    ) -> bool {
+        let mut number = self.serving_version(fleet);
+        while let Some(version) = self.version(fleet, number) {
+            if !self.serves(fleet, version.digest) {
+                let was_rolled_back =
+                    self.version_status(fleet, number) == VersionStatus::RolledBack;
+                return version.digest == digest && !(was_rolled_back && excludes_rolled_back);
+            }
+            number = self.replaced_version(fleet, number);
+        }
+        false
     }
 
     pub fn version_status(&self, fleet: &FleetName, number: u64) -> VersionStatus {
@@ -72,9 +97,9 @@ impl ClusterState {
         let serving = self.version(fleet, self.serving_version(fleet));
         let mut excluded: BTreeSet<Digest> = serving.map(|it| it.digest).into_iter().collect();
         // Going further back would revert whatever others have published since.
-        let recent = self
-            .versions(fleet)
-            .take_while(|version| !self.holds_reverted_publication(fleet, version.number));
+        let recent = self.versions(fleet).take_while(|version| {
+            !self.holds_reverted_part(fleet, version.number, |owner| owner.team().is_some())
+        });
         recent.filter(move |version| {
             let status = self.version_status(fleet, version.number);
             let is_refused_rollback =
@@ -85,6 +110,7 @@ impl ClusterState {
             status.is_accepted()
                 && version.has_document()
                 && !excluded.contains(&version.digest)
+                && !self.holds_reverted_part(fleet, version.number, |owner| owner.team().is_none())
                 && !self.was_widely_refused(fleet, version.number)
         })
     }
@@ -114,9 +140,11 @@ impl ClusterState {
         let serving = self.serving_version(fleet);
         let is_known = (self.version(fleet, number)).is_some_and(|it| it.digest == *digest);
         let is_followed_by_rollback = || {
-            let later = (fleet.clone(), number + 1)..=(fleet.clone(), serving);
-            let mut later = self.version_histories.range(later).map(|(_, it)| it);
-            later.any(|it| it.is_rollback && it.status != VersionStatus::Staged)
+            let later =
+                (number + 1..=serving).filter_map(|later| self.stored_history(fleet, later));
+            later
+                .into_iter()
+                .any(|history| history.is_rollback && history.status != VersionStatus::Staged)
         };
         is_known
             && (number == serving
@@ -174,12 +202,12 @@ impl ClusterState {
             && self.version_status(&node.fleet, newest) == VersionStatus::Refused
     }
 
-    pub(super) fn tracks_serving(&self) -> bool {
+    pub(crate) fn tracks_serving(&self) -> bool {
         self.meta.feature_level >= SERVING_LEVEL
     }
 
     fn stored_history(&self, fleet: &FleetName, number: u64) -> Option<&VersionHistory> {
-        self.version_histories.get(&(fleet.clone(), number))
+        self.version(fleet, number)?.history.as_ref()
     }
 
     /// Infers the status of a version that was published below [`SERVING_LEVEL`] from its rollout, the fleet's nodes and the
@@ -220,22 +248,10 @@ impl ApplyTransaction<'_> {
         number: u64,
         history: VersionHistory,
     ) {
-        if self.state.tracks_serving() && self.state.version(fleet, number).is_some() {
+        if self.state.tracks_serving() {
             self.state
-                .version_histories
-                .insert((fleet.clone(), number), history);
-            self.mark_changed(RecordKey::VersionHistory(fleet.clone(), number));
-        }
-    }
-
-    pub(super) fn remove_history(&mut self, fleet: &FleetName, number: u64) {
-        if self
-            .state
-            .version_histories
-            .remove(&(fleet.clone(), number))
-            .is_some()
-        {
-            self.mark_changed_unique(RecordKey::VersionHistory(fleet.clone(), number));
+                .versions
+                .update(fleet, &number, |version| version.history = Some(history));
         }
     }
 

@@ -24,6 +24,7 @@ impl ClusterState {
                 return Err(RecordDecodeError::NewerLevel(state.meta.feature_level));
             }
         }
+        state.attach_side_records()?;
         state.series.finish_loading();
         Ok(state)
     }
@@ -36,7 +37,8 @@ impl ClusterState {
         match key {
             RecordKey::Version(fleet, number) => {
                 let found = other.version(fleet, *number).filter(|_| is_equal())?;
-                self.add_version(fleet, *number, found.clone());
+                self.versions
+                    .load(fleet, *number, other.without_side_records(found));
             }
             RecordKey::Window(window) => {
                 let found = other.legacy_windows.get(window).filter(|_| is_equal())?;

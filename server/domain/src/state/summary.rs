@@ -63,7 +63,7 @@ impl AuditSummary {
                 Some(options.as_ref())
             }
             Command::RetryRollout(retry) => Some(&retry.options),
-            _ => None,
+            _ => command.change_request().map(|request| &request.options),
         };
         let mut deviations = Vec::new();
         if let Some(reason) = override_reason {
@@ -71,14 +71,18 @@ impl AuditSummary {
         }
         deviations.extend(options.and_then(RolloutOptions::describe_deviations));
         let is_urgent = options.is_some_and(|options| options.urgent.is_some());
-        let has_judge_options = matches!(command, Command::WithJudgeOptions { .. });
+        let has_judge_options = matches!(command, Command::WithJudgeOptions { .. })
+            || command
+                .change_request()
+                .is_some_and(|request| request.judge != Default::default());
         if deviations.is_empty() && !is_urgent && !has_judge_options {
             return;
         }
         let mut after = self.after.take().unwrap_or_default();
-        if let Some(message) = command
+        let message = command
             .publication()
-            .map(|publication| &publication.message)
+            .map(|publication| &publication.message);
+        if let Some(message) = message.or(command.change_request().map(|request| &request.message))
             && let Some((end, _)) = message.char_indices().nth(MAX_DESCRIPTION_CHARS)
         {
             after = after.replacen(message, &format!("{}…", &message[..end]), 1);
@@ -116,6 +120,11 @@ impl AuditSummary {
                     _ => String::new(),
                 };
                 self.after = version.map(|it| describe_version(it) + &urgent_suffix);
+            }
+            (_, CommandOutput::Change(receipt)) => {
+                if let Some(request) = command.change_request() {
+                    self.add_receipt(state, request, receipt);
+                }
             }
             (_, CommandOutput::ClockSet { from_ms, to_ms }) => {
                 self.before = Some(format_time(*from_ms));
@@ -262,6 +271,7 @@ pub(super) fn summarize(state: &ClusterState, command: &Command) -> AuditSummary
         Command::Incident(command) => state.summarize_incident_command(command),
         Command::Alerting(command) => state.summarize_alerting_command(command),
         Command::Team { fleet, command } => state.summarize_team_command(fleet, command),
+        Command::Change { fleet, command } => state.summarize_change_command(fleet, command),
         Command::Access(command) => state.summarize_access_command(command),
         Command::Notification(command) => state.summarize_notification_command(command),
         command => summarize_rollout_command(state, command),
@@ -342,7 +352,7 @@ fn summarize_rollout_command(state: &ClusterState, command: &Command) -> AuditSu
     }
 }
 
-fn urgent_suffix(options: &RolloutOptions) -> String {
+pub(super) fn urgent_suffix(options: &RolloutOptions) -> String {
     let reason = options.urgent.as_ref();
     reason.map_or_else(String::new, |it| format!("; skips canary and freeze: {it}"))
 }
@@ -407,7 +417,7 @@ fn node_summary(state: &ClusterState, action: &str, id: NodeId) -> AuditSummary 
     }
 }
 
-fn describe_version(version: &VersionRecord) -> String {
+pub(super) fn describe_version(version: &VersionRecord) -> String {
     let (number, digest) = (version.number, version.digest);
     match version.message.as_str() {
         "" => format!("v{number} {digest:.12}"),

@@ -1,17 +1,14 @@
-//! Stores a fleet's teams, and which of their publications each version holds.
+//! Stores a fleet's teams.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::summary::AuditSummary;
 use super::{ApplyTransaction, ClusterState};
+use crate::change::ChangeCounters;
 use crate::{
     CommandError, CommandOutput, Digest, EventKind, FleetName, MAX_TEAMS_PER_FLEET, Objective,
-    RecordKey, ResourceKey, Team, TeamCommand, TeamPublication, TeamPublicationStatus,
+    Owner, RecordKey, ResourceKey, Team, TeamCommand,
 };
-
-/// The id of each team's publication in a version. A team that has only adopted endpoints has none.
-pub(crate) type VersionTeams = BTreeMap<String, u64>;
 
 impl ClusterState {
     pub fn teams<'s>(
@@ -73,166 +70,52 @@ impl ClusterState {
         }
     }
 
-    /// The retained publications of all teams, oldest first.
-    pub fn team_publications(
-        &self,
-        fleet: &FleetName,
-    ) -> impl DoubleEndedIterator<Item = &Arc<TeamPublication>> + use<'_> {
-        let range = (fleet.clone(), 0)..=(fleet.clone(), u64::MAX);
-        self.team_publications
-            .range(range)
-            .map(|(_, publication)| publication)
-    }
-
-    /// One team's retained publications, newest first.
-    pub fn publications_of<'s>(
-        &'s self,
-        fleet: &FleetName,
-        team: &'s str,
-    ) -> impl Iterator<Item = &'s Arc<TeamPublication>> + use<'s> {
-        let all = self.team_publications(fleet).rev();
-        all.filter(move |publication| publication.team == team)
-    }
-
-    pub fn team_publication(
-        &self,
-        fleet: &FleetName,
-        id: u64,
-    ) -> Result<&Arc<TeamPublication>, CommandError> {
-        self.ensure_fleet(fleet)?;
-        let found = self.team_publications.get(&(fleet.clone(), id));
-        found.ok_or(CommandError::NoSuchTeamPublication(id))
-    }
-
-    /// The publication from which the team's endpoints in the serving version come.
-    pub fn serving_publication(
-        &self,
-        fleet: &FleetName,
-        team: &str,
-    ) -> Option<&Arc<TeamPublication>> {
-        let id = self.serving_teams(fleet)?.get(team)?;
-        self.team_publications.get(&(fleet.clone(), *id))
-    }
-
-    /// The team's newest publication that has no outcome yet.
-    pub fn pending_publication<'s>(
-        &'s self,
-        fleet: &FleetName,
-        team: &'s str,
-    ) -> Option<&'s Arc<TeamPublication>> {
-        self.publications_of(fleet, team)
-            .find(|publication| publication.status.is_pending())
-    }
-
-    /// The publication from which the team's next edit starts.
-    pub fn newest_publication<'s>(
-        &'s self,
-        fleet: &FleetName,
-        team: &'s str,
-    ) -> Option<&'s Arc<TeamPublication>> {
-        self.pending_publication(fleet, team)
-            .or_else(|| self.serving_publication(fleet, team))
-    }
-
-    /// The teams that would lose a publication if the fleet returned to this version.
-    pub fn teams_reverted_by(&self, fleet: &FleetName, number: u64) -> Vec<&str> {
-        let target = self.version_teams.get(&(fleet.clone(), number));
-        let serving = self
-            .serving_teams(fleet)
-            .into_iter()
-            .flat_map(|teams| teams.iter());
-        let reverted =
-            serving.filter(|(team, id)| target.and_then(|target| target.get(*team)) != Some(id));
-        reverted.map(|(team, _)| team.as_str()).collect()
-    }
-
-    /// The version that has the endpoints to which a team's rollback returns.
-    pub fn team_rollback_target(&self, fleet: &FleetName, team: &str) -> Option<u64> {
-        let current = self.serving_publication(fleet, team)?;
-        let served = self.publications_of(fleet, team).filter(|publication| {
-            publication.id <= current.id && publication.status == TeamPublicationStatus::Served
-        });
-        // A publication that repeats the serving endpoints leaves the way back open.
-        let mut first = current;
-        let adoption = self.team_queues.get(fleet)?.adoptions.get(team);
-        for publication in served.take_while(|publication| publication.digest == current.digest) {
-            if publication.is_rollback || Some(&publication.id) <= adoption {
-                return None;
-            }
-            first = publication;
-        }
-        Some(self.replaced_version(fleet, first.version?))
-    }
-
-    /// Whether a version holds endpoints that their team or the fleet has rolled back.
-    pub(super) fn holds_reverted_publication(&self, fleet: &FleetName, number: u64) -> bool {
-        let Some(teams) = self.version_teams.get(&(fleet.clone(), number)) else {
-            return false;
-        };
-        let mut held = teams
-            .values()
-            .filter_map(|id| self.team_publications.get(&(fleet.clone(), *id)));
-        held.any(|publication| matches!(publication.status, TeamPublicationStatus::Reverted { .. }))
-    }
-
     /// Whether the version with this digest still has the platform's newest part: only teams have
     /// published after it, and they still own what they published.
     pub fn has_only_team_versions_after(&self, fleet: &FleetName, digest: Digest) -> bool {
         let released_at = self
-            .team_queues
-            .get(fleet)
-            .map_or(0, |queue| queue.released_at);
+            .counters(fleet)
+            .released_at
+            .max(self.legacy_released_at(fleet));
         let found = self.versions(fleet).find(|version| {
             version.digest == digest || !self.is_team_version(fleet, version.number)
         });
         found.is_some_and(|version| version.digest == digest && version.number >= released_at)
     }
 
-    /// The teams whose publications a version adds to the one that it replaces.
-    pub fn teams_changed_by(&self, fleet: &FleetName, number: u64) -> Vec<&str> {
-        let teams_of = |number| self.version_teams.get(&(fleet.clone(), number));
-        let Some(teams) = teams_of(number) else {
-            return Vec::new();
-        };
-        let replaced = self.replaced_version(fleet, number);
-        // Pruning a document also forgets its teams.
-        if !self
-            .version(fleet, replaced)
-            .is_some_and(|version| version.has_document())
-        {
-            return Vec::new();
+    pub(super) fn counters(&self, fleet: &FleetName) -> ChangeCounters {
+        let stored = self.change_counters.get(fleet, &());
+        stored
+            .map(|counters| ChangeCounters::clone(counters))
+            .unwrap_or_default()
+    }
+
+    /// The teams that would lose a change if the fleet returned to this version.
+    pub fn teams_reverted_by(&self, fleet: &FleetName, number: u64) -> Vec<&str> {
+        let parts_of = |number| self.version(fleet, number).map(|version| &version.parts);
+        let target = parts_of(number);
+        let serving = parts_of(self.serving_version(fleet)).into_iter().flatten();
+        let reverted =
+            serving.filter(|(owner, id)| target.and_then(|target| target.get(owner)) != Some(id));
+        reverted.filter_map(|(owner, _)| owner.team()).collect()
+    }
+
+    /// The teams whose changes made this version.
+    pub fn teams_of_version(&self, fleet: &FleetName, number: u64) -> Vec<String> {
+        match self.version(fleet, number) {
+            Some(version) if self.has_change_level() => version.teams.clone(),
+            _ if self.is_team_version(fleet, number) => self.teams_changed_by(fleet, number),
+            _ => Vec::new(),
         }
-        let before = teams_of(replaced);
-        let changed = teams
-            .iter()
-            .filter(|(team, id)| before.and_then(|before| before.get(*team)) != Some(id));
-        changed.map(|(team, _)| team.as_str()).collect()
     }
 
     /// Whether a version is a batch or a team's rollback, and so changes nothing of the platform's.
     pub fn is_team_version(&self, fleet: &FleetName, number: u64) -> bool {
-        if self.is_rollback(fleet, number) {
-            let mut publications = self.team_publications(fleet);
-            return publications
-                .any(|publication| publication.is_rollback && publication.version == Some(number));
+        if !self.has_change_level() {
+            return self.is_legacy_team_version(fleet, number);
         }
-        !self.teams_changed_by(fleet, number).is_empty()
-    }
-
-    pub(super) fn serving_teams(&self, fleet: &FleetName) -> Option<&Arc<VersionTeams>> {
-        self.version_teams
-            .get(&(fleet.clone(), self.serving_version(fleet)))
-    }
-
-    pub(super) fn team_keys(&self) -> impl Iterator<Item = RecordKey> + '_ {
-        let teams = self.teams.keys().cloned();
-        let publications = self.team_publications.keys().cloned();
-        let versions = self.version_teams.keys().cloned();
-        teams
-            .map(|(fleet, name)| RecordKey::Team(fleet, name))
-            .chain(self.team_queues.keys().cloned().map(RecordKey::TeamQueue))
-            .chain(publications.map(|(fleet, id)| RecordKey::TeamPublication(fleet, id)))
-            .chain(versions.map(|(fleet, number)| RecordKey::VersionTeams(fleet, number)))
+        self.version(fleet, number)
+            .is_some_and(|version| !version.teams.is_empty())
     }
 
     pub(super) fn summarize_team_command(
@@ -240,44 +123,20 @@ impl ClusterState {
         fleet: &FleetName,
         command: &TeamCommand,
     ) -> AuditSummary {
-        let of_publication = |action: &str, id: u64| {
-            let publication = self.team_publication(fleet, id);
-            let subject = publication.map(|publication| publication.subject());
-            AuditSummary::new(action, subject.unwrap_or_default())
-        };
         let summary = match command {
-            TeamCommand::SetTeam { name, team, .. } => {
-                let action = match team {
-                    Some(_) => "set-team",
-                    None => "remove-team",
-                };
-                AuditSummary {
-                    before: self.team(fleet, name).map(|team| describe_team(team)),
-                    after: team.as_ref().map(describe_team),
-                    ..AuditSummary::new(action, name)
-                }
-            }
-            TeamCommand::Submit(submission) => {
-                let mut parts = vec![format!("{:.12}", submission.digest)];
-                let expected = submission.expected.iter();
-                parts.extend(expected.map(|finding| format!("expects {finding}")));
-                parts.push(submission.message.clone());
-                parts.retain(|part| !part.is_empty());
-                AuditSummary {
-                    after: Some(parts.join("; ")),
-                    ..AuditSummary::new("publish-team", &submission.team)
-                }
-            }
-            TeamCommand::Approve { id, .. } => of_publication("approve-publication", *id),
-            TeamCommand::Cancel { id, .. } => of_publication("cancel-publication", *id),
-            TeamCommand::RollBack(rollback) => AuditSummary {
-                after: Some(format!("{:.12}", rollback.digest)),
-                ..AuditSummary::new("rollback-team", &rollback.team)
+            TeamCommand::SetTeam { name, team, .. } => AuditSummary {
+                before: self.team(fleet, name).map(|team| describe_team(team)),
+                after: team.as_ref().map(describe_team),
+                ..AuditSummary::new(
+                    if team.is_some() {
+                        "set-team"
+                    } else {
+                        "remove-team"
+                    },
+                    name,
+                )
             },
-            TeamCommand::StartBatch { .. }
-            | TeamCommand::RejectBatch { .. }
-            | TeamCommand::Resume(_)
-            | TeamCommand::ExpireBatch { .. } => AuditSummary::new("write", "queue"),
+            other => self.summarize_queue_command(fleet, other),
         };
         AuditSummary {
             fleet: Some(fleet.clone()),
@@ -304,25 +163,16 @@ fn describe_team(team: &Team) -> String {
 }
 
 impl ApplyTransaction<'_> {
-    pub(super) fn apply_team_command(
+    pub(super) fn apply_set_team(
         &mut self,
         fleet: &FleetName,
-        command: &TeamCommand,
+        name: &str,
+        team: Option<&Team>,
+        by: &str,
     ) -> Result<CommandOutput, CommandError> {
-        self.state.ensure_fleet(fleet)?;
-        match command {
-            TeamCommand::SetTeam { name, team, by } => match team {
-                Some(team) => self.set_team(fleet, name, team, by),
-                None => self.remove_team(fleet, name, by),
-            },
-            TeamCommand::Submit(submission) => self.submit_publication(fleet, submission),
-            TeamCommand::Approve { id, by } => self.approve_publication(fleet, *id, by),
-            TeamCommand::Cancel { id, by } => self.cancel_publication(fleet, *id, by),
-            TeamCommand::StartBatch { ids, version } => self.start_batch(fleet, ids, version),
-            TeamCommand::RejectBatch { ids, reason } => self.reject_batch(fleet, ids, reason),
-            TeamCommand::ExpireBatch { rollout } => self.expire_batch(fleet, *rollout),
-            TeamCommand::RollBack(rollback) => self.roll_back_team(fleet, rollback),
-            TeamCommand::Resume(version) => self.resume_interrupted_rollout(fleet, version),
+        match team {
+            Some(team) => self.set_team(fleet, name, team, by),
+            None => self.remove_team(fleet, name, by),
         }
     }
 
@@ -357,10 +207,10 @@ impl ApplyTransaction<'_> {
         {
             self.ensure_nothing_pending(fleet, name)?;
             if !team.prefixes.iter().all(|prefix| before.owns(prefix)) {
-                self.record_adoption(fleet, name);
+                self.record_gain(fleet, &Owner::Team(name.into()));
             }
             if !before.prefixes.iter().all(|prefix| team.owns(prefix)) {
-                self.record_release(fleet);
+                self.record_gain(fleet, &Owner::Platform);
             }
         }
         let key = (fleet.clone(), name.to_owned());
@@ -371,26 +221,29 @@ impl ApplyTransaction<'_> {
         Ok(CommandOutput::Done)
     }
 
-    /// Earlier publications know nothing of a new prefix, so their rollback would revert what it adopts.
-    fn record_adoption(&mut self, fleet: &FleetName, name: &str) {
-        let queue = self.team_queue_mut(fleet);
-        queue.adoptions.insert(name.into(), queue.last_id);
-    }
-
-    /// A pending publication replaces everything under the prefixes that its team had.
-    fn ensure_nothing_pending(&self, fleet: &FleetName, name: &str) -> Result<(), CommandError> {
-        match self.state.pending_publication(fleet, name) {
-            Some(pending) => Err(CommandError::TeamState(format!(
-                "{}: wait for it, or cancel it",
-                pending.describe()
-            ))),
-            None => Ok(()),
+    /// An owner's earlier changes know nothing of the paths that it gains.
+    fn record_gain(&mut self, fleet: &FleetName, owner: &Owner) {
+        if !self.state.has_change_level() {
+            return self.record_legacy_gain(fleet, owner);
+        }
+        self.outdate_changes(fleet, owner);
+        if *owner == Owner::Platform {
+            let mut counters = self.state.counters(fleet);
+            counters.released_at = self.state.fleet(fleet).map_or(0, |record| record.newest);
+            self.state.change_counters.insert(fleet, (), counters);
         }
     }
 
-    fn record_release(&mut self, fleet: &FleetName) {
-        let newest = self.state.fleet(fleet).map_or(0, |record| record.newest);
-        self.team_queue_mut(fleet).released_at = newest;
+    /// A pending change replaces everything under the prefixes that its team had.
+    fn ensure_nothing_pending(&self, fleet: &FleetName, name: &str) -> Result<(), CommandError> {
+        let status = match self.state.pending_change(fleet, &Owner::Team(name.into())) {
+            None => return Ok(()),
+            Some(pending) if self.state.has_change_level() => pending.describe(),
+            Some(pending) => super::legacy::describe(pending),
+        };
+        Err(CommandError::TeamState(format!(
+            "{status}: wait for it, or cancel it"
+        )))
     }
 
     /// The team's endpoints keep serving, and belong to the platform again.
@@ -402,12 +255,13 @@ impl ApplyTransaction<'_> {
     ) -> Result<CommandOutput, CommandError> {
         self.state.require_team(fleet, name)?;
         self.ensure_nothing_pending(fleet, name)?;
-        self.record_release(fleet);
-        self.team_queue_mut(fleet).adoptions.remove(name);
-        let publications = Vec::from_iter(self.state.publications_of(fleet, name).cloned());
-        for publication in publications {
-            self.remove_publication(fleet, publication.id);
+        self.record_gain(fleet, &Owner::Platform);
+        self.forget_adoption(fleet, name);
+        let owner = Owner::Team(name.into());
+        for id in Vec::from_iter(self.state.changes_of(fleet, &owner).map(|change| change.id)) {
+            self.state.changes.remove(fleet, &id);
         }
+        self.state.owners.remove(fleet, &owner);
         self.state.teams.remove(&(fleet.clone(), name.to_owned()));
         self.mark_changed(RecordKey::Team(fleet.clone(), name.into()));
         let text = format!("{by} removed team {name}");
@@ -415,62 +269,14 @@ impl ApplyTransaction<'_> {
         Ok(CommandOutput::Done)
     }
 
+    /// Removes the teams of a fleet, and all owners' changes.
     pub(super) fn remove_teams(&mut self, fleet: &FleetName) {
-        let publications = self.state.team_publications(fleet);
-        for id in Vec::from_iter(publications.map(|publication| publication.id)) {
-            self.remove_publication(fleet, id);
-        }
         for name in Vec::from_iter(self.state.teams(fleet).map(|(name, _)| name.clone())) {
             self.state.teams.remove(&(fleet.clone(), name.clone()));
             self.mark_changed_unique(RecordKey::Team(fleet.clone(), name));
         }
-        if self.state.team_queues.remove(fleet).is_some() {
-            self.mark_changed(RecordKey::TeamQueue(fleet.clone()));
-        }
-    }
-
-    pub(super) fn remove_publication(&mut self, fleet: &FleetName, id: u64) {
-        self.state.team_publications.remove(&(fleet.clone(), id));
-        self.mark_changed_unique(RecordKey::TeamPublication(fleet.clone(), id));
-    }
-
-    /// Gives a new version the teams' publications of the version that its endpoints come from.
-    pub(super) fn inherit_teams(&mut self, fleet: &FleetName, number: u64, origin: u64) {
-        if let Some(teams) = self.state.version_teams.get(&(fleet.clone(), origin)) {
-            self.store_version_teams(fleet, number, teams.clone());
-        }
-    }
-
-    pub(super) fn add_to_version(
-        &mut self,
-        fleet: &FleetName,
-        number: u64,
-        publications: &[TeamPublication],
-    ) {
-        let inherited = self.state.version_teams.get(&(fleet.clone(), number));
-        let mut teams = inherited.cloned().unwrap_or_default();
-        let added = publications.iter();
-        Arc::make_mut(&mut teams)
-            .extend(added.map(|publication| (publication.team.clone(), publication.id)));
-        self.store_version_teams(fleet, number, teams);
-    }
-
-    fn store_version_teams(&mut self, fleet: &FleetName, number: u64, teams: Arc<VersionTeams>) {
-        self.state
-            .version_teams
-            .insert((fleet.clone(), number), teams);
-        self.mark_changed(RecordKey::VersionTeams(fleet.clone(), number));
-    }
-
-    /// Forgets the teams of the versions that have no document, and so cannot serve again.
-    pub(super) fn prune_version_teams(&mut self) {
-        let stale = self.state.version_teams.keys().filter(|(fleet, number)| {
-            let version = self.state.version(fleet, *number);
-            version.is_none_or(|version| !version.has_document())
-        });
-        for key in Vec::from_iter(stale.cloned()) {
-            self.state.version_teams.remove(&key);
-            self.mark_changed_unique(RecordKey::VersionTeams(key.0, key.1));
-        }
+        self.state.changes.remove_fleet(fleet);
+        self.state.owners.remove_fleet(fleet);
+        self.state.change_counters.remove_fleet(fleet);
     }
 }

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::{ClusterState, enforcement::PolicyBinding};
+use super::{ClusterState, legacy::LegacyOptions};
 use crate::{
-    ApplyOutcome, ClusterEvent, CommandError, CommandOutput, EventKind, FleetName, JudgeOptions,
-    LogEntry, Millis, NodeRecord, RecordKey, TokenId, WatchTopic, topic::TopicSet,
+    ApplyOutcome, ClusterEvent, CommandError, CommandOutput, EventKind, FleetName, LogEntry,
+    Millis, NodeRecord, RecordKey, TokenId, WatchTopic, topic::TopicSet,
 };
 
 /// Maximum number of events retained for the history and for resuming event streams.
@@ -26,14 +26,11 @@ pub(super) struct ApplyTransaction<'a> {
     touched_topics: TopicSet,
     /// The caller-supplied part of the command's idempotency key, for the audit record.
     pub(super) idempotency_key: Option<String>,
-    /// The judge options for the rollout that the command starts, if it starts one.
-    pub(super) judge_options: JudgeOptions,
     /// The token of the caller whose command this is.
     pub(super) caller: Option<TokenId>,
-    /// Set if the command must follow the fleet's policy.
-    pub(super) binding: Option<PolicyBinding>,
     /// An admin's reason for overriding an enforced policy.
     pub(super) override_reason: Option<String>,
+    pub(super) legacy: LegacyOptions,
 }
 
 impl<'a> ApplyTransaction<'a> {
@@ -47,9 +44,8 @@ impl<'a> ApplyTransaction<'a> {
             changed: vec![RecordKey::Meta],
             touched_topics: TopicSet::default(),
             idempotency_key: None,
-            judge_options: JudgeOptions::default(),
             caller: None,
-            binding: None,
+            legacy: LegacyOptions::default(),
             override_reason: None,
         };
         tx.advance_clock(&entry.command);
@@ -79,7 +75,21 @@ impl<'a> ApplyTransaction<'a> {
         self.changed.push(key);
     }
 
-    pub(super) fn changed_keys(&self) -> &[RecordKey] {
+    /// Takes over what the tables have noted, and returns all keys that have changed so far.
+    pub(super) fn changed_keys(&mut self) -> &[RecordKey] {
+        let mut keys = self.state.versions.take_changed();
+        keys.extend(self.state.rollouts.take_changed());
+        keys.extend(self.state.changes.take_changed());
+        keys.extend(self.state.owners.take_changed());
+        keys.extend(self.state.change_counters.take_changed());
+        keys.sort_unstable();
+        keys.dedup();
+        for key in keys {
+            if !self.state.has_change_level() {
+                self.changed.extend(super::legacy::side_keys(&key));
+            }
+            self.mark_changed_unique(key);
+        }
         &self.changed
     }
 
@@ -108,6 +118,7 @@ impl<'a> ApplyTransaction<'a> {
     }
 
     pub(super) fn finish(mut self, result: Result<CommandOutput, CommandError>) -> ApplyOutcome {
+        self.changed_keys();
         if result.is_err() {
             // A rejected command changes nothing but the time.
             self.touched_topics.retain(WatchTopic::Clock);
@@ -121,7 +132,7 @@ impl<'a> ApplyTransaction<'a> {
         let has_pruned = self.prune_events();
         for topic in WatchTopic::ALL {
             if self.touched_topics.contains(topic) {
-                self.state.changes.modified.insert(topic, self.index);
+                self.state.topics.modified.insert(topic, self.index);
             }
         }
         if has_pruned || self.touched_topics != TopicSet::default() {
@@ -148,7 +159,7 @@ impl<'a> ApplyTransaction<'a> {
                 self.state.events.remove(&key);
                 self.changed.push(RecordKey::Event(key.0, key.1));
             }
-            self.state.changes.events_pruned_through = oldest;
+            self.state.topics.events_pruned_through = oldest;
             has_pruned = true;
         }
         has_pruned

@@ -7,10 +7,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::ApplyTransaction;
-use crate::{
-    CommandError, CommandOutput, PendingUpload, RecordKey, RolloutOptions, UploadChunk,
-    VersionPublication,
-};
+use crate::{CommandError, CommandOutput, PendingUpload, RecordKey, UploadChunk};
 
 impl ApplyTransaction<'_> {
     pub(super) fn apply_upload_chunk(
@@ -49,22 +46,6 @@ impl ApplyTransaction<'_> {
         self.mark_changed(RecordKey::StagedBody(chunk.upload));
         self.mark_changed(RecordKey::StagedChunk(chunk.upload, chunk.part));
         Ok(CommandOutput::Done)
-    }
-
-    /// Publishes the assembled chunks as a version and deletes them. If the publication is rejected, the chunks remain.
-    pub(super) fn apply_publish_upload(
-        &mut self,
-        upload: Uuid,
-        publication: &VersionPublication,
-        options: &RolloutOptions,
-    ) -> Result<CommandOutput, CommandError> {
-        let assembled = VersionPublication {
-            body: self.assemble_upload(upload)?,
-            ..publication.clone()
-        };
-        let published = self.apply_publish(&assembled, options)?;
-        self.remove_upload(upload);
-        Ok(published)
     }
 
     pub(super) fn assemble_upload(&self, upload: Uuid) -> Result<Bytes, CommandError> {
@@ -195,7 +176,7 @@ mod tests {
         ) -> Result<CommandOutput, CommandError> {
             self.apply(Command::PublishUpload {
                 upload: Uuid::from_u128(upload),
-                publication: VersionPublication {
+                publication: crate::VersionPublication {
                     fleet: FleetName::default_fleet(),
                     parent,
                     digest: Digest([upload as u8; 32]),

@@ -1,10 +1,9 @@
-//! The commands that change teams and their queue.
+//! The commands that change teams, and below [`crate::CHANGE_LEVEL`] their queue.
 
 use serde::{Deserialize, Serialize};
-use uuid::Uuid;
 
-use super::{Team, TeamContent};
-use crate::{Command, Digest, ExpectedFinding, FleetName, VersionPublication};
+use super::Team;
+use crate::{Command, ComposedVersion, Digest, ExpectedFinding, FleetName, TeamContent};
 
 /// Append variants at the end: the position is the wire format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -64,16 +63,6 @@ pub struct TeamSubmission {
     pub attended: bool,
     /// Whether content that has failed or was reverted may be tried again.
     pub is_retry: bool,
-}
-
-/// A version that a manager has composed from the serving one. Its command is conditional on
-/// [`crate::ResourceKey::Composition`].
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct ComposedVersion {
-    pub publication: VersionPublication,
-    /// If set, its chunks hold the body.
-    pub upload: Option<Uuid>,
-    pub files: Option<Vec<Digest>>,
 }
 
 /// Gives all nodes at once the serving version with a team's previous endpoints.

@@ -2,8 +2,6 @@
 //! marks, and a new team adopts what the fleet already serves.
 
 mod command;
-mod publication;
-mod queue;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,10 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{EndpointPattern, FleetName};
 
-pub use command::{ComposedVersion, TeamCommand, TeamRollback, TeamSubmission};
-pub use publication::{TeamContent, TeamPublication, TeamPublicationStatus};
-pub(crate) use queue::{ActiveBatch, BatchProgress, TeamQueue, culprit};
-pub use queue::{QueueBlocker, QueueStep, STALL_TIMEOUT_MS};
+pub use command::{TeamCommand, TeamRollback, TeamSubmission};
 
 /// The feature level that introduced teams.
 pub const TEAM_LEVEL: u32 = 13;

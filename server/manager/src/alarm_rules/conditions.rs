@@ -52,6 +52,7 @@ pub fn evaluate(context: &AlarmContext, view: &StateView) -> Vec<ActiveAlarm> {
         found.extend(awaited_approval(state, fleet));
     }
     found.extend(super::rollouts::replaced_failures(state, now));
+    found.extend(super::changes::awaited_reviews(state));
     found.extend(license_problems(state, now));
     found.extend(failing_destinations(state, now));
     found

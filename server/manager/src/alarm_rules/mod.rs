@@ -1,6 +1,7 @@
 //! Alarm rules. This module collects all alarms, and has the rules about managers and nodes.
 
 mod access;
+mod changes;
 pub mod clock_problems;
 mod conditions;
 pub mod duplicate_ids;
@@ -13,7 +14,6 @@ mod ignored_features;
 mod node_certificates;
 mod rollouts;
 mod stale_names;
-mod teams;
 
 use krakend_alerting::gateway_cause;
 use krakend_domain::IncidentCause;
@@ -116,7 +116,7 @@ pub fn all_alarms(context: &AlarmContext, view: &StateView) -> Vec<ActiveAlarm> 
     ));
     alarms.extend(access::alarms(state, clock::group_time_ms(state)));
     alarms.extend(expiring_keys::alarms(state, clock::group_time_ms(state)));
-    alarms.extend(teams::alarms(state, clock::group_time_ms(state)));
+    alarms.extend(changes::failures(state, clock::group_time_ms(state)));
     alarms.extend(not_serving_alarms(&view.state, |id| {
         context.nodes.sessions.info(id).is_some_and(|it| !it.ready)
     }));

@@ -96,7 +96,7 @@ fn spawn_tasks(app: &ManagerApp, ports: ManagerListeners) -> JoinSet<anyhow::Res
         app.nodes.clone(),
         crate::endpoints::impact,
     ));
-    tasks.spawn(control::drive_team_queues(app.nodes.clone()));
+    tasks.spawn(control::drive_change_queues(app.nodes.clone()));
     tasks.spawn(control::maintain_access(app.nodes.clone()));
     tasks.spawn(collect_evidence(api.alarms.clone(), stop()));
     let alarm_context = api.alarms.clone();

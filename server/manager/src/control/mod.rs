@@ -2,6 +2,7 @@
 
 mod access;
 mod budget;
+mod change_queue;
 mod check_runner;
 mod clock_skew;
 mod incidents;
@@ -13,7 +14,6 @@ mod reachability;
 mod rollouts;
 mod seeds;
 mod statefulset;
-mod team_queue;
 
 use std::{
     sync::{
@@ -45,13 +45,13 @@ use pruning::VersionPruner;
 use seeds::GossipSeeder;
 
 pub use access::maintain_access;
+pub use change_queue::drive_change_queues;
 pub use incidents::record_incidents;
 pub use left_out::{alarm as left_out_alarm, left_out_reason};
 pub use membership::change_command;
 pub use reachability::stay_reachable;
 pub use rollouts::drive_rollouts;
 pub use statefulset::forming_advice;
-pub use team_queue::drive_team_queues;
 
 const LOOP_INTERVAL: Duration = Duration::from_millis(250);
 const TICK_INTERVAL: Duration = Duration::from_secs(60);

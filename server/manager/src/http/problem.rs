@@ -151,11 +151,12 @@ impl From<CommandError> for ApiError {
             CommandError::Frozen { .. } | CommandError::FrozenForTeams { .. } => {
                 (StatusCode::CONFLICT, "frozen")
             }
-            CommandError::FailedContent { .. } | CommandError::FailedTeamContent(_) => {
+            CommandError::FailedContent { .. } | CommandError::BarredContent(_) => {
                 (StatusCode::CONFLICT, "failed-content")
             }
             CommandError::TeamState(_) => (StatusCode::CONFLICT, "team-state"),
-            CommandError::NoSuchTeamPublication(_) => {
+            CommandError::StaleCommit { .. } => (StatusCode::CONFLICT, "stale-commit"),
+            CommandError::NoSuchTeamChange(_) | CommandError::NoSuchPlatformChange(_) => {
                 (StatusCode::NOT_FOUND, "no-such-publication")
             }
             CommandError::NoSuchRollout(_) => (StatusCode::NOT_FOUND, "no-such-rollout"),

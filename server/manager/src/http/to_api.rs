@@ -202,15 +202,6 @@ pub fn latency(sketch: &LatencySketch) -> api::Latency {
 
 pub fn version(state: &ClusterState, version: &VersionRecord) -> api::VersionSummary {
     let rollout = state.rollout_of(&version.fleet, version.number);
-    let mut teams = Vec::new();
-    if state.is_team_version(&version.fleet, version.number) {
-        teams.extend(
-            state
-                .teams_changed_by(&version.fleet, version.number)
-                .into_iter()
-                .map(str::to_owned),
-        );
-    }
     api::VersionSummary {
         number: version.number,
         digest: version.digest.to_string(),
@@ -230,7 +221,7 @@ pub fn version(state: &ClusterState, version: &VersionRecord) -> api::VersionSum
         }),
         is_rollback: state.is_rollback(&version.fleet, version.number),
         from_pipeline: state.is_from_pipeline(&version.fleet, version.number),
-        teams,
+        teams: state.teams_of_version(&version.fleet, version.number),
         replaces: Some(state.replaced_version(&version.fleet, version.number)).filter(|it| *it > 0),
     }
 }
@@ -369,6 +360,7 @@ fn event_kind(kind: EventKind) -> api::EventKind {
         EventKind::AccessRevoked => api::EventKind::AccessRevoked,
         EventKind::EnrollmentRefused => api::EventKind::EnrollmentRefused,
         EventKind::TeamChanged => api::EventKind::TeamChanged,
+        EventKind::ChangeAdvanced => api::EventKind::ChangeAdvanced,
         EventKind::TeamPublicationAdvanced => api::EventKind::TeamPublicationAdvanced,
         EventKind::TeamPublicationFailed => api::EventKind::TeamPublicationFailed,
         EventKind::TeamPublicationReverted => api::EventKind::TeamPublicationReverted,

@@ -3,8 +3,8 @@
 use krakend_alerting::AlarmKind;
 use krakend_api::IncidentRemedy;
 use krakend_domain::{
-    ClusterState, FleetName, Incident, IncidentSeverity, IncidentStatus, IncidentSubject, Millis,
-    RolloutAction,
+    ChangeStatus, ClusterState, FleetName, Incident, IncidentSeverity, IncidentStatus,
+    IncidentSubject, Millis, RolloutAction,
 };
 
 use super::IncidentView;
@@ -20,6 +20,9 @@ impl IncidentView<'_> {
         else {
             return Vec::new();
         };
+        if let Some(review) = self.review_remedy(fleet, incident) {
+            return vec![review];
+        }
         use AlarmKind::{GatewayRestarting, NodeFailing, NodeHanging, NodeRefusing};
         match (AlarmKind::of(&incident.key), &incident.key.subject) {
             (_, IncidentSubject::Rollout(id)) => self.rollout_remedies(fleet, *id),
@@ -49,6 +52,30 @@ impl IncidentView<'_> {
                     .and_then(|version| rollback_remedy(self.state, fleet, version, self.now)),
             ),
         }
+    }
+
+    fn review_remedy(&self, fleet: &FleetName, incident: &Incident) -> Option<IncidentRemedy> {
+        let mut waiting = self
+            .state
+            .changes(fleet)
+            .rev()
+            .filter(|change| change.status == ChangeStatus::AwaitingApproval);
+        let change = match (AlarmKind::of(&incident.key)?, &incident.key.subject) {
+            (AlarmKind::TeamApprovalPending, IncidentSubject::Team(team)) => {
+                waiting.find(|change| change.owner().team() == Some(team))?
+            }
+            (AlarmKind::RolloutAwaitingApproval, IncidentSubject::Rollout(id)) => waiting
+                .find(|change| change.owner().team().is_none() && change.rollout == Some(*id))?,
+            _ => return None,
+        };
+        let command = format!(
+            "krakend-cluster-manager queue show {} --fleet {fleet}",
+            change.id
+        );
+        Some(IncidentRemedy {
+            change: Some(change.id.to_string()),
+            ..remedy("review", "Review", command)
+        })
     }
 
     fn rollout_remedies(&self, fleet: &FleetName, id: u64) -> Vec<IncidentRemedy> {
@@ -92,6 +119,7 @@ fn remedy(action: &str, label: &str, command: String) -> IncidentRemedy {
         action: action.into(),
         label: label.into(),
         version: None,
+        change: None,
         command,
     }
 }

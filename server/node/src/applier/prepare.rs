@@ -11,8 +11,9 @@ use tonic::transport::Channel;
 
 use super::OrderApplier;
 use super::download::{self, DownloadError};
+use crate::bundles::ResolvedVersion;
 use crate::orders::{DesiredVersion, NodeOrder};
-use crate::runtime::{ApplyError, TrialOutcome};
+use crate::runtime::{ApplyError, ConfigRefusedError, TrialOutcome};
 
 /// The most recently prepared document. It is cached in memory, because only ordered versions are stored on disk.
 pub(super) struct PreparedDocument {
@@ -64,10 +65,13 @@ impl OrderApplier {
         self.bundles.fetch(&manager, &document).await?;
         let number = version.number;
         let dry_run = async {
-            let resolved = self.bundles.resolved_version(&document)?;
-            resolved.require_protection(self.served_document().as_ref())?;
+            let served = self.served_document();
+            let resolved = self
+                .bundles
+                .resolved_successor(&document, served.as_ref())?;
+            resolved.require_protection(served.as_ref())?;
             self.require_enforcement(engine, &resolved).await?;
-            let specs = self.bundles.specs(&document)?;
+            let specs = self.bundles.specs(&document, served.as_ref())?;
             self.runtime.dry_run(engine, resolved.document()).await?;
             self.runtime
                 .run_specs(engine, resolved.document(), &specs)
@@ -92,7 +96,7 @@ impl OrderApplier {
     /// The same as [`GatewayRuntime::check`](crate::runtime::GatewayRuntime::check).
     pub async fn check(&self, document: Arc<Vec<u8>>) -> Result<(), ApplyError> {
         self.runtime
-            .check(self.bundles.resolved_version(&document)?.document())
+            .check(self.resolve_next(&document)?.document())
             .await
     }
 
@@ -107,14 +111,19 @@ impl OrderApplier {
         request: &SpecRequest,
     ) -> Result<TrialOutcome, PrepareError> {
         self.bundles.fetch(manager, &document).await?;
-        let resolved = self
-            .bundles
-            .resolved_version(&document)
-            .map_err(ApplyError::from)?;
+        let resolved = self.resolve_next(&document).map_err(ApplyError::from)?;
         Ok(self
             .runtime
             .try_request(resolved.document(), request)
             .await?)
+    }
+
+    pub(super) fn resolve_next(
+        &self,
+        document: &Arc<Vec<u8>>,
+    ) -> Result<ResolvedVersion, ConfigRefusedError> {
+        self.bundles
+            .resolved_successor(document, self.served_document().as_ref())
     }
 
     /// Returns the version's document from the prepared cache or the store, or else downloads it.

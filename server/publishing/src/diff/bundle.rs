@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use krakend_api::{ChangeKind, ConfigurationChange};
+use krakend_bundle::TEAM_SPECS_DIR;
 use krakend_bundle::{MANIFEST_KEY, TemplateRecord};
-use krakend_teams::TEAM_SPECS_DIR;
 use serde_json::Value;
 
 const SECTIONS: [(&str, &str); 4] = [
@@ -44,6 +44,7 @@ pub fn compare(old: &Value, new: &Value) -> Vec<ConfigurationChange> {
                 subject: format!("{label} {name}"),
                 method: None,
                 endpoint: None,
+                protection: None,
                 details: vec![detail],
             });
         }

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use krakend_bundle::TEAM_SPECS_DIR;
 use krakend_bundle::{MANIFEST_KEY, child_pointer};
 use krakend_document::endpoint_key;
 use krakend_domain::Digest;
 use krakend_gateway::coerce_like_krakend;
-use krakend_teams::TEAM_SPECS_DIR;
 use serde_json::Value;
 
 use crate::document::canonical_digest;

@@ -7,6 +7,7 @@ use krakend_api::{ChangeKind, ConfigurationChange};
 use krakend_document::{endpoint_key, is_same_value};
 use serde_json::Value;
 
+use super::protections::protection_of;
 use super::values::{compare_fields, format_short};
 
 /// An endpoint's path and method, and an index that distinguishes duplicates within a document.
@@ -36,6 +37,7 @@ pub fn compare(old: &Value, new: &Value) -> Vec<ConfigurationChange> {
             method: Some(key.1.clone()),
             endpoint: Some(key.0.clone()),
             details,
+            protection: new.get(key).or(old.get(key)).copied().map(protection_of),
         });
     }
     changes

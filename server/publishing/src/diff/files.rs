@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use krakend_api::{ConfigurationChange, FileDiff};
+use krakend_bundle::TEAM_SPECS_DIR;
 use krakend_bundle::{BundleManifest, FileRef, MANIFEST_KEY};
-use krakend_teams::TEAM_SPECS_DIR;
 use serde_json::Value;
 
 use super::text::unified_text;

@@ -67,6 +67,7 @@ fn service_level_changes(old: &Value, new: &Value) -> Vec<ConfigurationChange> {
             method: None,
             endpoint: None,
             details: vec![leaf.format_values()],
+            protection: None,
         })
         .collect()
 }

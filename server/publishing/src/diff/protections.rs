@@ -1,10 +1,27 @@
 //! Finds the protections that a version drops or changes. An endpoint is compared with the one whose requests it takes over, or
 //! which it seems to replace under another path or method.
 
+use krakend_api::EndpointProtection;
 use krakend_document::matcher::{MatchMode, RouteTransfers, pair_endpoints};
-use krakend_document::{ProtectionChanges, endpoint_key};
+use krakend_document::{NamespaceEffect, ProtectionChanges, endpoint_key, namespaces_of};
+use serde_json::Value;
 
 use super::normalized::NormalizedDocument;
+
+pub(super) fn protection_of(endpoint: &Value) -> EndpointProtection {
+    use NamespaceEffect::{Access, RateLimit, Rule, Schema};
+    let mut protection = EndpointProtection::default();
+    for name in namespaces_of(endpoint).into_keys() {
+        match NamespaceEffect::of(name) {
+            // It tells bots from browsers, and not one client from another.
+            Access if name == "security/bot-detector" => protection.limits.push(name.into()),
+            Access => protection.access.push(name.into()),
+            RateLimit | Rule | Schema => protection.limits.push(name.into()),
+            _ => {}
+        }
+    }
+    protection
+}
 
 pub fn protection_changes(old: &NormalizedDocument, new: &NormalizedDocument) -> ProtectionChanges {
     let mut changes = ProtectionChanges::default();

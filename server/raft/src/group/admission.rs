@@ -1,6 +1,8 @@
 //! Decides which commands the leader rejects while the disks are nearly full, or the state fills the memory.
 
-use krakend_domain::{AccessChange, ClusterState, Command, TeamCommand, UploadChunk};
+use krakend_domain::{
+    AccessChange, ChangeCommand, ChangeKind, ClusterState, Command, TeamCommand, UploadChunk,
+};
 
 use super::{AlarmKind, GroupInner};
 use crate::error::ProposeError;
@@ -114,6 +116,9 @@ fn adds_content(command: &Command) -> bool {
         );
     }
     command.publication().is_some()
+        || command
+            .change_request()
+            .is_some_and(|request| request.kind.owner().team().is_some())
         || matches!(
             command.unwrapped(),
             Command::UploadChunk(_) | Command::StoreFile { .. }
@@ -193,6 +198,12 @@ fn frees_space(command: &Command) -> bool {
 
 /// Whether the command steers a rollout, or publishes a document that the fleet already has.
 fn is_rollback(command: &Command, state: &ClusterState) -> bool {
+    if command
+        .change_request()
+        .is_some_and(|request| matches!(request.kind, ChangeKind::Undo(..)))
+    {
+        return true;
+    }
     if let Some(publication) = command.publication() {
         let mut versions = state.versions(&publication.fleet);
         return versions
@@ -202,6 +213,12 @@ fn is_rollback(command: &Command, state: &ClusterState) -> bool {
         Command::Team { command, .. } => matches!(
             **command,
             TeamCommand::RollBack(_) | TeamCommand::Cancel { .. } | TeamCommand::ExpireBatch { .. }
+        ),
+        Command::Change { command, .. } => matches!(
+            **command,
+            ChangeCommand::Cancel { .. }
+                | ChangeCommand::Reject { .. }
+                | ChangeCommand::Expire { .. }
         ),
         Command::SteerRollout { .. }
         | Command::AdvanceRollout { .. }

@@ -167,10 +167,11 @@ fn kind_label(key: &RecordKey) -> &'static str {
         }
         RecordKey::SignInProvider(_) | RecordKey::SignInRule(_) => "sign-in",
         RecordKey::Enforcement(_) | RecordKey::RolloutReview(..) => "enforced policies",
-        RecordKey::Team(..)
-        | RecordKey::TeamQueue(_)
-        | RecordKey::TeamPublication(..)
-        | RecordKey::VersionTeams(..) => "teams",
+        RecordKey::Team(..) | RecordKey::TeamQueue(_) | RecordKey::VersionTeams(..) => "teams",
+        RecordKey::TeamChange(..)
+        | RecordKey::PlatformChange(..)
+        | RecordKey::Owner(..)
+        | RecordKey::ChangeCounters(_) => "changes",
         RecordKey::Audit(_)
         | RecordKey::AuditAnchor
         | RecordKey::TrailRecord(..)

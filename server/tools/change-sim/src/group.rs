@@ -9,7 +9,7 @@ use bytes::Bytes;
 use krakend_domain::{
     AuditActor, AuditChannel, ClusterState, Command, CommandError, CommandOutput, Digest,
     FleetName, IdentityCommand, LicenseClaims, LicenseRecord, LogEntry, Millis, NewToken,
-    TokenGrant, TokenRecord, TokenRole,
+    Submitter, TokenGrant, TokenRecord, TokenRole,
 };
 use krakend_gateway::KrakendCheckResult;
 use krakend_publishing::{AdmissionContext, Precondition, PublishContext, PublishError};
@@ -238,6 +238,11 @@ impl AdmissionContext for Caller<'_> {
 
     fn now_ms(&self) -> Millis {
         self.group.borrow().now
+    }
+
+    fn submitter(&self, state: &ClusterState, fleet: &FleetName) -> Submitter {
+        let token = self.actor.map(|actor| token(actor).id);
+        state.submitter(fleet, token, self.overrides.then_some("outage"))
     }
 }
 

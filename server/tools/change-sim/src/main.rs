@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use clap::Parser;
-use krakend_change_sim::{Levels, Promise, Sequence, recording};
+use krakend_change_sim::{Levels, PlantedFault, Promise, Sequence, recording};
 
 #[derive(Parser)]
 struct Args {
@@ -19,6 +19,9 @@ struct Args {
     seed: Option<u64>,
     #[arg(long, default_value = "newest")]
     levels: Levels,
+    /// Plant this fault, to see the model find it
+    #[arg(long)]
+    planted: Option<PlantedFault>,
     /// Write the sequences' logs and hashes to this file instead
     #[arg(long)]
     record: Option<PathBuf>,
@@ -40,7 +43,7 @@ fn main() -> ExitCode {
     let count = args
         .seeds
         .unwrap_or(if args.seed.is_some() { 1 } else { 2_000 });
-    let generate = |seed| Sequence::generate(seed, args.levels, None);
+    let generate = |seed| Sequence::generate(seed, args.levels, args.planted);
     if let Some(file) = &args.record {
         let logs = Vec::from_iter((first..first + count).map(|seed| generate(seed).record()));
         std::fs::write(file, recording::encode(&logs)).expect("the file can be written");

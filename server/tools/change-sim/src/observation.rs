@@ -1,8 +1,8 @@
 //! What a user can see: the content on the nodes, and the status of each acknowledged request.
 
 use krakend_domain::{
-    ChangeId, ChangeReceipt, ClusterState, Rollout, RolloutPhase, RolloutReason,
-    TeamPublicationStatus, VersionStatus,
+    ChangeId, ChangeReceipt, ChangeStatus, ClusterState, Rollout, RolloutPhase, RolloutReason,
+    VersionStatus,
 };
 
 use crate::content::View;
@@ -13,6 +13,7 @@ pub enum Status {
     AwaitsApproval,
     Waits {
         has_reason: bool,
+        is_paused: bool,
     },
     RollsOut {
         is_paused: bool,
@@ -68,23 +69,46 @@ pub fn observe(
     }
 }
 
+/// A receipt from below the level of changes names only a version or a rollout.
+fn change_of(state: &ClusterState, receipt: ChangeReceipt) -> Option<ChangeId> {
+    let of_rollout = || {
+        state
+            .rollout(&fleet(), receipt.rollout?)?
+            .changes
+            .first()
+            .copied()
+    };
+    let of_version = || {
+        let (number, _) = receipt.version.filter(|_| receipt.rollout.is_none())?;
+        let mut changes = state.changes(&fleet());
+        changes
+            .find(|change| change.version == Some(number))
+            .map(|change| change.id)
+    };
+    receipt.change.or_else(of_rollout).or_else(of_version)
+}
+
 fn status(state: &ClusterState, receipt: ChangeReceipt) -> Status {
-    if let Some(ChangeId::Team(id)) = receipt.change {
-        let Ok(publication) = state.team_publication(&fleet(), id) else {
+    if let Some(id) = change_of(state, receipt) {
+        let Ok(change) = state.change(&fleet(), id) else {
             return Status::Unknown;
         };
-        return match publication.status {
-            TeamPublicationStatus::AwaitingApproval => Status::AwaitsApproval,
-            TeamPublicationStatus::Queued => Status::Waits {
-                has_reason: state.queue_blocker(&fleet()).is_some(),
+        return match change.status {
+            ChangeStatus::AwaitingApproval => Status::AwaitsApproval,
+            ChangeStatus::Queued => Status::Waits {
+                has_reason: state.blocker(&fleet(), change).is_some(),
+                is_paused: change
+                    .rollout
+                    .and_then(|id| state.rollout(&fleet(), id))
+                    .is_some_and(|own| own.is_parked() && own.is_paused()),
             },
-            TeamPublicationStatus::RollingOut => Status::RollsOut {
+            ChangeStatus::RollingOut => Status::RollsOut {
                 is_paused: state
                     .latest_rollout(&fleet())
                     .is_some_and(|rollout| is_paused(rollout)),
             },
-            TeamPublicationStatus::Served => Status::Served,
-            TeamPublicationStatus::Failed { .. } => Status::Failed,
+            ChangeStatus::Served => Status::Served,
+            ChangeStatus::Failed { .. } => Status::Failed,
             _ => Status::Ended,
         };
     }
@@ -118,14 +142,16 @@ fn status(state: &ClusterState, receipt: ChangeReceipt) -> Status {
 
 /// The rollout that has, or last had, the request's change.
 pub fn rollout_of(state: &ClusterState, receipt: ChangeReceipt) -> Option<u64> {
-    let Some(ChangeId::Team(id)) = receipt.change else {
+    let Some(id) = change_of(state, receipt) else {
         return receipt.rollout;
     };
-    let publication = state.team_publication(&fleet(), id).ok()?;
-    if publication.status == TeamPublicationStatus::Queued {
+    let change = state.change(&fleet(), id).ok()?;
+    if change.rules().is_batched && change.status.is_waiting() {
         return None;
     }
-    Some(state.rollout_of(&fleet(), publication.version?)?.id)
+    change
+        .rollout
+        .or_else(|| Some(state.rollout_of(&fleet(), change.version?)?.id))
 }
 
 fn is_paused(rollout: &Rollout) -> bool {

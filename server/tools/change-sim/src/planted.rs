@@ -1,14 +1,55 @@
 //! Faults that are planted between a manager and the log, to show that the model finds them.
 
-use krakend_domain::{ClusterState, Command};
+use krakend_domain::{
+    ChangeCommand, ChangeContent, ChangeKind, ChangeRequest, ClusterState, Command, Digest,
+};
 
+use crate::fleet::fleet;
 use crate::step::Actor;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PlantedFault {}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum PlantedFault {
+    PipelinesCountAsPeople,
+    LastInputIsForgotten,
+    EveryPublicationIsARetry,
+    ApproverIsMistaken,
+    UndoRestoresTheWholeVersion,
+}
 
 impl PlantedFault {
-    pub(crate) fn tamper(self, _: &ClusterState, _: &mut Option<Actor>, _: &mut Command) {
-        match self {}
+    pub(crate) fn tamper(
+        self,
+        state: &ClusterState,
+        actor: &mut Option<Actor>,
+        command: &mut Command,
+    ) {
+        let Command::Change { command, .. } = command else {
+            return;
+        };
+        match command.as_mut() {
+            ChangeCommand::Submit { request, content } => match self {
+                Self::PipelinesCountAsPeople => request.options.attended = true,
+                Self::LastInputIsForgotten => request.digests.input = Digest::default(),
+                Self::EveryPublicationIsARetry => request.is_retry = true,
+                Self::UndoRestoresTheWholeVersion => use_whole_version(state, request, content),
+                Self::ApproverIsMistaken => {}
+            },
+            ChangeCommand::Approve { .. } if self == Self::ApproverIsMistaken => {
+                *actor = Some(Actor::Script);
+            }
+            _ => {}
+        }
+    }
+}
+
+fn use_whole_version(state: &ClusterState, request: &ChangeRequest, content: &mut ChangeContent) {
+    if let ChangeKind::Undo(owner, _) = &request.kind
+        && let ChangeContent::Document(composed) = content
+        && let Some(number) = state.previous_part(&fleet(), owner)
+        && let Some(previous) = state.version(&fleet(), number)
+    {
+        composed.publication.body = previous.body.clone();
+        composed.publication.digest = previous.digest;
+        composed.publication.size_bytes = previous.size_bytes;
     }
 }

@@ -1,9 +1,9 @@
 //! Sends people's and pipelines' requests to the product, as the API's handlers do.
 
 use krakend_domain::{
-    ChangeEffect, ChangeId, ChangeKind, ChangeReceipt, ChangeRequest, ClusterState, Command,
-    CommandError, CommandOutput, ExpectedFinding, FailureAction, FindingKind, GatewayKind,
-    PolicyViolation, Repetition, RolloutAction, RolloutOptions, TeamCommand,
+    ChangeCommand, ChangeEffect, ChangeId, ChangeKind, ChangeReceipt, ChangeRequest, ClusterState,
+    Command, CommandError, CommandOutput, ExpectedFinding, FailureAction, FindingKind, GatewayKind,
+    PolicyViolation, Repetition, RolloutAction, RolloutOptions,
 };
 use krakend_publishing::{self as publishing, Draft, FleetComposer, PublishError, document};
 
@@ -58,7 +58,7 @@ fn draft(state: &ClusterState, publication: Publication) -> Draft {
     if publication.if_changed {
         request.repetition = Repetition::IfChanged;
     }
-    if is_decided_by_client(publication) {
+    if is_decided_by_client(state, publication) {
         request.repetition = Repetition::Always;
     }
     match publication.flag {
@@ -82,8 +82,8 @@ fn draft(state: &ClusterState, publication: Publication) -> Draft {
     }
 }
 
-fn is_decided_by_client(publication: Publication) -> bool {
-    publication.if_changed && publication.slot == Slot::Platform
+fn is_decided_by_client(state: &ClusterState, publication: Publication) -> bool {
+    !state.has_change_level() && publication.if_changed && publication.slot == Slot::Platform
 }
 
 /// The released command line's `--if-changed`, which compares with its token's last version.
@@ -108,7 +108,7 @@ fn find_own_version(state: &ClusterState, draft: &Draft) -> Option<ChangeReceipt
 
 pub fn publish(group: &mut Group, publication: Publication) -> Response {
     let draft = draft(group.state(), publication);
-    if is_decided_by_client(publication)
+    if is_decided_by_client(group.state(), publication)
         && let Some(receipt) = find_own_version(group.state(), &draft)
     {
         return Ok(receipt);
@@ -121,11 +121,7 @@ pub fn publish(group: &mut Group, publication: Publication) -> Response {
 pub fn check(group: &mut Group, publication: Publication) -> bool {
     let draft = draft(group.state(), publication);
     let caller = Caller::new(group, Some(publication.actor), publication.overrides());
-    complete(publishing::check(&caller, &draft)).is_ok_and(|report| {
-        report
-            .warnings()
-            .all(|warning| warning.code != "failed-content")
-    })
+    complete(publishing::check(&caller, &draft)).is_ok_and(|prediction| prediction.decision.is_ok())
 }
 
 pub fn undo(group: &mut Group, actor: Actor, slot: Slot, named: Option<ChangeId>) -> Response {
@@ -140,21 +136,29 @@ pub fn restore(group: &mut Group, actor: Actor, version: u64) -> Response {
     Ok(complete(publishing::restore(&caller, &fleet(), &request, None))?.change)
 }
 
+/// Uses the rollout's released route where that is all that the receipt names.
 pub fn decide(group: &mut Group, actor: Actor, verdict: Verdict, receipt: ChangeReceipt) -> bool {
     let by = name(actor);
-    let command = match (receipt.change, verdict) {
-        (Some(ChangeId::Team(id)), Verdict::Approve) => TeamCommand::Approve { id, by },
-        (Some(ChangeId::Team(id)), _) => TeamCommand::Cancel { id, by },
-        _ => {
-            let action = match verdict {
-                Verdict::Approve => RolloutAction::Approve,
-                Verdict::Reject | Verdict::Cancel => RolloutAction::Abort,
-            };
-            return steer(group, actor, action, receipt.rollout.unwrap_or(0)).is_ok();
-        }
+    let Some(id) = receipt.change else {
+        let action = match verdict {
+            Verdict::Approve => RolloutAction::Approve,
+            Verdict::Reject | Verdict::Cancel => RolloutAction::Abort,
+        };
+        return steer(group, actor, action, receipt.rollout.unwrap_or(0)).is_ok();
     };
-    let caller = Caller::new(group, Some(actor), false);
-    caller.send(None, command.in_fleet(&fleet())).is_ok()
+    let command = match verdict {
+        Verdict::Approve => ChangeCommand::Approve { id, by },
+        Verdict::Reject if group.state().has_change_level() => ChangeCommand::Reject {
+            id,
+            by,
+            reason: "no".into(),
+        },
+        Verdict::Reject | Verdict::Cancel => ChangeCommand::Cancel { id, by },
+    };
+    let command = publishing::queue_command(group.state(), &fleet(), command).expect("a team's");
+    Caller::new(group, Some(actor), false)
+        .send(None, command)
+        .is_ok()
 }
 
 pub fn steer(group: &mut Group, actor: Actor, action: RolloutAction, id: u64) -> Response {
@@ -197,6 +201,6 @@ fn rollout_response(group: &mut Group, actor: Actor, command: Command) -> Respon
 
 /// The id with which the API names the change that an owner's serving part comes from.
 pub fn serving_change(state: &ClusterState, slot: Slot) -> Option<ChangeId> {
-    let publication = state.serving_publication(&fleet(), slot.owner().team()?)?;
-    Some(ChangeId::Team(publication.id))
+    let change = state.serving_change(&fleet(), &slot.owner())?;
+    state.has_change_level().then_some(change.id)
 }

@@ -76,11 +76,12 @@ impl Sequence {
         runner.bootstrap(self.first_level);
         let mut result = RunResult::default();
         for step in self.steps.iter().chain(&Runner::DRAIN) {
+            let is_released = runner.level() <= RELEASED_LEVEL;
             let Err(violation) = runner.take(*step) else {
                 continue;
             };
             let can_go_on = violation.promise.is_about_refusals();
-            if self.excuses_released && runner.level() <= RELEASED_LEVEL {
+            if self.excuses_released && is_released {
                 result.is_cut_short = !can_go_on;
             } else {
                 result

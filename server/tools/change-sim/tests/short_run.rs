@@ -1,6 +1,51 @@
 //! A few sequences of `cargo xtask sim changes`.
 
-use krakend_change_sim::{Levels, Promise, Sequence, recording};
+use krakend_change_sim::{Levels, PlantedFault, Promise, Sequence, recording};
+
+#[test]
+fn the_first_sequences_keep_every_promise() {
+    for seed in 0..150 {
+        let found = Sequence::generate(seed, Levels::Newest, None)
+            .run()
+            .violations;
+        assert!(
+            found.is_empty(),
+            "`cargo xtask sim changes --seed {seed}`: {found:?}"
+        );
+    }
+}
+
+#[test]
+fn the_model_finds_each_planted_fault() {
+    for (fault, promise) in [
+        (
+            PlantedFault::PipelinesCountAsPeople,
+            Promise::FreezeHoldsPipelines,
+        ),
+        (
+            PlantedFault::LastInputIsForgotten,
+            Promise::RepeatedJobChangesNothing,
+        ),
+        (
+            PlantedFault::EveryPublicationIsARetry,
+            Promise::FailedContentIsBarred,
+        ),
+        (
+            PlantedFault::ApproverIsMistaken,
+            Promise::NobodyApprovesOwnContent,
+        ),
+        (
+            PlantedFault::UndoRestoresTheWholeVersion,
+            Promise::UndoIsExact,
+        ),
+    ] {
+        let is_found = (0..500).any(|seed| {
+            let result = Sequence::generate(seed, Levels::Newest, Some(fault)).run();
+            result.violations.contains_key(&promise)
+        });
+        assert!(is_found, "{fault:?} breaks {promise:?}");
+    }
+}
 
 #[test]
 fn the_model_finds_the_faults_of_the_released_level() {

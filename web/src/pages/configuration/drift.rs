@@ -16,7 +16,7 @@ use leptos::prelude::*;
 #[component]
 pub fn DriftPage(store: AppStore) -> impl IntoView {
     view! {
-        <PageHeader store title="Configuration" context=context(store) middle=tabs(store, 3) />
+        <PageHeader store title="Configuration" context=context(store) middle=tabs(store, 4) />
         {cell::remote(store.nodes, move |nodes: &Vec<Node>| {
             let rows: Vec<_> = nodes.iter().filter_map(|n| row(store, n)).collect();
             if rows.is_empty() {

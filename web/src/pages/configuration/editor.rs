@@ -61,7 +61,7 @@ pub fn EditorPage(store: AppStore) -> impl IntoView {
     // The text editor is loaded when it is first shown. It then stays mounted, so that it keeps its undo history.
     let needs_editor =
         Memo::new(move |needed: Option<&bool>| shows_text.get() || needed == Some(&true));
-    let middle = (move || tabs(store, if shows_text.get() { 2 } else { 1 })).into_any();
+    let middle = (move || tabs(store, if shows_text.get() { 3 } else { 2 })).into_any();
     view! {
         <PageHeader store title="Configuration" context=context(store) middle actions />
         <div class="editor-page">

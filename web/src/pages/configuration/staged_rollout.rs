@@ -140,6 +140,15 @@ pub fn run_rollout_action(store: AppStore, it: &RolloutSummary, verb: &str) {
         return;
     };
     let verb = control.verb;
+    if verb == "approve"
+        && it.awaits_review
+        && let Some(id) = it.changes.first()
+    {
+        return crate::data::navigation::navigate(
+            store,
+            &crate::pages::changes::review_url(&it.fleet, id),
+        );
+    }
     let path = format!(
         "/v1/fleets/{}/rollouts/{}/{verb}",
         route::encode(&it.fleet),

@@ -1,7 +1,9 @@
 //! The buttons for an incident's remedies. Each asks for confirmation as the page of the incident's subject does.
 
 use crate::data::api::{self, RequestError};
+use crate::data::navigation;
 use crate::data::store::{AppStore, ConfirmPrompt};
+use crate::pages::changes::review_url;
 use crate::pages::configuration::{run_rollout_action, version_changes};
 use crate::pages::node::{confirm_drain, confirm_restart};
 use crate::pure::route;
@@ -46,6 +48,10 @@ async fn begin(
     let fleet = incident.fleet.as_deref().unwrap_or_default();
     let fleet_path = format!("/v1/fleets/{}", route::encode(fleet));
     let subject = &incident.subject;
+    if let Some(id) = &remedy.change {
+        navigation::navigate(store, &review_url(fleet, id));
+        return Ok(());
+    }
     match (
         remedy.action.as_str(),
         &subject.node_id,

@@ -1,7 +1,6 @@
-//! The page with a fleet's teams and their queue, and the filter that other pages offer.
+//! The page with a fleet's teams, and the filter that other pages offer.
 
 mod grant_form;
-mod queue;
 
 use super::configuration::{context, tabs};
 use crate::data::store::{AppStore, ConfirmPrompt};
@@ -105,8 +104,7 @@ pub fn TeamsPage(store: AppStore) -> impl IntoView {
     }
     .into_any();
     view! {
-        <PageHeader store title="Configuration" context=context(store) middle=tabs(store, 4) actions />
-        {queue::queue_table(store)}
+        <PageHeader store title="Configuration" context=context(store) middle=tabs(store, 5) actions />
         <table class="table access-table alerting-table" data-testid="teams">
             <thead><tr>
                 <th scope="col">"Team"</th>
@@ -133,7 +131,7 @@ fn row(store: AppStore, team: Team, edit: Callback<Option<Team>>) -> AnyView {
     let endpoints_url = route::build_url("/configuration/endpoints", &[("team", &team.name)]);
     let has_no_target = team.roll_back_to.is_none();
     let blocked = Signal::derive(move || {
-        has_no_target.then(|| "No publication serves that could be rolled back.".to_owned())
+        has_no_target.then(|| "No change serves that could be rolled back.".to_owned())
     });
     let stored = StoredValue::new(team.clone());
     view! {
@@ -161,7 +159,7 @@ fn confirm_rollback(store: AppStore, team: &Team) {
                 "All nodes get at once the endpoints that {name} had in v{}.",
                 team.roll_back_to.unwrap_or_default()
             ),
-            "Its pending publications end. No other endpoint changes.".to_owned(),
+            "Its pending changes end. No other endpoint changes.".to_owned(),
         )],
         required_input: None,
         cancel_label: "Cancel".to_owned(),
@@ -169,7 +167,14 @@ fn confirm_rollback(store: AppStore, team: &Team) {
         dangerous: true,
         run: api::write_action(
             Method::POST,
-            team_path(store, name, "/rollback"),
+            team_path(
+                store,
+                name,
+                &format!(
+                    "/rollback?change={}",
+                    team.serving_publication.unwrap_or_default()
+                ),
+            ),
             None,
             format!("{name} is rolled back."),
         ),

@@ -73,7 +73,8 @@ fn a_declared_check_that_admits_no_request_is_pointed_out() {
             _ => TestTraffic::new(&[("/orders", 200, admitted), ("/orders", 401, 70)]),
         });
         assert_eq!(world.rollout().phase, RolloutPhase::Complete);
-        let details = world.state.comparison_details(&world.rollout());
+        let rollout = world.rollout();
+        let details = world.state.comparison_details(&rollout);
         let note = details.expect("details").1.notes[0].to_string();
         let is_pointed_out = note.contains("No request succeeds");
         assert_eq!(is_pointed_out, admitted == 0, "{note}");

@@ -164,7 +164,14 @@ fn below_the_level_a_refused_version_stays_the_order_until_the_level_is_raised()
         .expect("published");
     world.refuse_all();
     assert_eq!(world.state.serving_version(&fleet()), 2);
-    assert_eq!(world.state.version_histories.len(), 1);
+    assert_eq!(
+        world
+            .state
+            .versions(&fleet())
+            .filter(|version| version.history.is_some())
+            .count(),
+        1
+    );
     let (level, by) = (FEATURE_LEVEL, "admin".into());
     world.apply_ok(Command::RaiseFeatureLevel { level, by });
     assert_eq!(world.state.serving_version(&fleet()), 1);

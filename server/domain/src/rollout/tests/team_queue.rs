@@ -4,12 +4,13 @@ use sha2::Digest as _;
 
 use super::enforcement::{JONAS, MARIA};
 use super::*;
-use crate::TeamPublicationStatus::{
+use crate::ChangeStatus::{
     AwaitingApproval, Cancelled, Failed, Queued, Reverted, RollingOut, Served, Superseded,
 };
 use crate::{
-    ComposedVersion, QueueStep, STALL_TIMEOUT_MS, Team, TeamCommand, TeamContent,
-    TeamPublicationStatus, TeamRollback, TeamSubmission,
+    ChangeCommand, ChangeContent, ChangeId, ChangeKind, ChangeRequest, ChangeStatus,
+    ComposedVersion, ContentDigests, Owner, QueueStep, STALL_TIMEOUT_MS, Team, TeamCommand,
+    TeamContent,
 };
 
 /// Team `a` owns `/a`, and so on.
@@ -18,21 +19,20 @@ const PATHS: [&str; 20] = [
     "/q", "/r", "/s", "/t",
 ];
 
-fn submission(team: &str, content: u8) -> TeamSubmission {
-    TeamSubmission {
-        team: team.into(),
-        digest: Digest([content; 32]),
-        content: TeamContent::default(),
-        author: team.into(),
-        message: String::new(),
-        expected: Vec::new(),
-        attended: false,
-        is_retry: false,
+fn submission(team: &str, content: u8) -> ChangeRequest {
+    ChangeRequest {
+        digests: ContentDigests::of_whole(Digest([content; 32])),
+        ..ChangeRequest::new(ChangeKind::Publish(Owner::Team(team.into())), team)
     }
 }
 
-fn submit_command(submission: TeamSubmission) -> Command {
-    TeamCommand::Submit(submission).in_fleet(&fleet())
+fn submit_command(request: ChangeRequest) -> Command {
+    let content = ChangeContent::Endpoints {
+        content: TeamContent::default(),
+        is_served: false,
+    };
+    let request = Box::new(request);
+    ChangeCommand::Submit { request, content }.in_fleet(&fleet())
 }
 
 impl TestFleet {
@@ -62,14 +62,14 @@ impl TestFleet {
 
     pub(super) fn submit(&mut self, team: &str, content: u8) -> u64 {
         match self.apply_ok(submit_command(submission(team, content))) {
-            CommandOutput::TeamPublication { id } => id,
+            CommandOutput::Change(receipt) => receipt.change.expect("a change").number(),
             other => panic!("{other:?}"),
         }
     }
 
-    pub(super) fn status(&self, id: u64) -> TeamPublicationStatus {
-        let publication = self.state.team_publication(&fleet(), id);
-        publication.expect("retained").status.clone()
+    pub(super) fn status(&self, id: u64) -> ChangeStatus {
+        let change = self.state.change(&fleet(), ChangeId::Team(id));
+        change.expect("retained").status.clone()
     }
 
     fn composed(&self) -> ComposedVersion {
@@ -88,11 +88,14 @@ impl TestFleet {
     }
 
     pub(super) fn roll_back_team(&mut self, team: &str) {
-        self.apply_team(TeamCommand::RollBack(TeamRollback {
-            team: team.into(),
-            digest: Digest::default(),
-            version: self.composed(),
-        }));
+        let undo = ChangeCommand::Submit {
+            request: Box::new(ChangeRequest::new(
+                ChangeKind::Undo(Owner::Team(team.into()), None),
+                team,
+            )),
+            content: ChangeContent::Document(Box::new(self.composed())),
+        };
+        self.apply_ok(undo.in_fleet(&fleet()));
         self.acknowledge_all();
     }
 
@@ -100,19 +103,25 @@ impl TestFleet {
         self.settle();
         let command = match self.state.next_queue_step(&fleet(), self.now) {
             None => return,
-            Some(QueueStep::Expire { rollout }) => TeamCommand::ExpireBatch { rollout },
-            Some(QueueStep::Resume { .. }) => TeamCommand::Resume(self.composed()),
-            Some(QueueStep::Compose(members)) => TeamCommand::StartBatch {
+            Some(QueueStep::Expire { rollout }) => ChangeCommand::Expire { rollout },
+            Some(QueueStep::Advance(id)) => ChangeCommand::Advance { id },
+            Some(QueueStep::Compose(members)) => ChangeCommand::Start {
                 ids: members.iter().map(|member| member.id).collect(),
-                version: self.composed(),
+                version: Box::new(self.composed()),
             },
+            Some(QueueStep::Resume { .. }) => unreachable!("only a lower level resumes"),
         };
-        self.apply_team(command);
+        self.apply_ok(command.in_fleet(&fleet()));
     }
 
     fn holds(&self, version: u64, id: u64) -> bool {
-        let teams = self.state.version_teams.get(&(fleet(), version));
-        teams.is_some_and(|teams| teams.values().any(|held| *held == id))
+        let version = self.state.version(&fleet(), version);
+        version.is_some_and(|version| {
+            version
+                .parts
+                .values()
+                .any(|held| *held == ChangeId::Team(id))
+        })
     }
 
     /// Advances the clock. An endpoint fails while it comes from one of the `broken` publications.
@@ -121,10 +130,11 @@ impl TestFleet {
             self.step_queue();
             let state = self.state.clone();
             self.run(SAMPLE_MS / 1_000, |version| {
-                let teams = state.version_teams.get(&(fleet(), version));
+                let version = state.version(&fleet(), version);
                 TestTraffic::new(&PATHS.map(|path| {
-                    let id = teams.and_then(|teams| teams.get(&path[1..]));
-                    let is_broken = id.is_some_and(|id| broken.contains(id));
+                    let id = version
+                        .and_then(|version| version.parts.get(&Owner::Team(path[1..].into())));
+                    let is_broken = id.is_some_and(|id| broken.contains(&id.number()));
                     (path, if is_broken { 500 } else { 200 }, 20)
                 }))
             });
@@ -186,9 +196,9 @@ fn failed_endpoints_return_only_on_request_and_then_alone() {
     world.submit("a", 1);
     world.run_queue(100, &[1]);
     let rejection = world.apply(submit_command(submission("a", 1)));
-    assert!(matches!(rejection, Err(CommandError::FailedTeamContent(_))));
+    assert!(matches!(rejection, Err(CommandError::BarredContent(_))));
     world.submit("b", 1);
-    world.apply_ok(submit_command(TeamSubmission {
+    world.apply_ok(submit_command(ChangeRequest {
         is_retry: true,
         ..submission("a", 1)
     }));
@@ -200,8 +210,8 @@ fn failed_endpoints_return_only_on_request_and_then_alone() {
 #[test]
 fn a_declaration_excuses_only_the_endpoints_that_it_names() {
     let mut world = TestFleet::shared();
-    world.apply_ok(submit_command(TeamSubmission {
-        expected: expecting("errors:/a").expected,
+    world.apply_ok(submit_command(ChangeRequest {
+        judge: expecting("errors:/a"),
         ..submission("a", 1)
     }));
     world.submit("b", 1);
@@ -230,30 +240,6 @@ fn a_fleet_s_rollback_requeues_the_batch_and_tells_the_teams_that_it_reverts() {
     let serving = world.state.serving_version(&fleet());
     assert!(world.holds(serving, 2) && !world.holds(serving, 1));
     assert!(world.apply(submit_command(submission("a", 1))).is_err());
-}
-
-#[test]
-fn a_team_s_rollback_goes_to_all_nodes_at_once_and_ends_only_its_own_publications() {
-    let mut world = TestFleet::shared();
-    world.submit("a", 1);
-    world.submit("b", 1);
-    world.run_queue(100, &[]);
-    let own = world.submit("a", 2);
-    let other = world.submit("c", 1);
-    world.run_queue(20, &[]);
-    assert_eq!(world.state.team_rollback_target(&fleet(), "a"), Some(1));
-    world.roll_back_team("a");
-    assert_eq!(world.serving(), [4, 4, 4]);
-    assert_eq!(
-        [1, 2, own, other].map(|id| world.status(id)),
-        [
-            Reverted { version: 4 },
-            Served,
-            Superseded { by: 5 },
-            Queued
-        ]
-    );
-    assert_eq!(world.state.team_rollback_target(&fleet(), "a"), None);
 }
 
 #[test]
@@ -308,7 +294,13 @@ fn a_team_that_cancels_leaves_the_batch_and_an_operator_s_abort_ends_it() {
     }
     world.run_queue(20, &[]);
     let by = String::from("a");
-    world.apply_team(TeamCommand::Cancel { id: 1, by });
+    world.apply_ok(
+        ChangeCommand::Cancel {
+            id: ChangeId::Team(1),
+            by,
+        }
+        .in_fleet(&fleet()),
+    );
     world.run_queue(20, &[]);
     assert_eq!([2, 3].map(|id| world.status(id)), [RollingOut, RollingOut]);
     assert!(!world.holds(world.rollout().version, 1));
@@ -326,11 +318,21 @@ fn a_newer_publication_replaces_the_team_s_waiting_one() {
     world.step_queue();
     world.submit("a", 2);
     world.submit("a", 3);
-    assert_eq!(world.status(3), Superseded { by: 4 });
+    assert_eq!(
+        world.status(3),
+        Superseded {
+            by: ChangeId::Team(4)
+        }
+    );
     world.run_queue(200, &[2]);
     assert_eq!(
         [1, 4].map(|id| world.status(id)),
-        [Superseded { by: 4 }, Served]
+        [
+            Superseded {
+                by: ChangeId::Team(4)
+            },
+            Served
+        ]
     );
 }
 
@@ -346,17 +348,22 @@ fn approval_comes_before_the_queue_and_from_another_person() {
     assert_eq!(world.status(1), AwaitingApproval);
     let approve = || {
         let by = "somebody".into();
-        TeamCommand::Approve { id: 1, by }.in_fleet(&fleet())
+        ChangeCommand::Approve {
+            id: ChangeId::Team(1),
+            by,
+        }
+        .in_fleet(&fleet())
     };
     assert!(world.apply(MARIA.sends(approve())).is_err());
     world.apply_ok(JONAS.sends(approve()));
     world.run_queue(100, &[]);
     assert_eq!(world.status(1), Served);
-    let declaring = submit_command(TeamSubmission {
-        expected: expecting("errors:/a").expected,
+    let declaring = submit_command(ChangeRequest {
+        judge: expecting("errors:/a"),
         ..submission("a", 2)
     });
-    assert!(world.apply(MARIA.sends(declaring)).is_err());
+    world.apply_ok(MARIA.sends(declaring));
+    assert_eq!(world.status(2), AwaitingApproval);
 }
 
 #[test]
@@ -426,8 +433,19 @@ fn a_quiet_team_can_roll_back_after_the_others_have_published_for_long() {
             .has_document()
     };
     assert!(has_document(1) && !has_document(2));
-    assert!(world.state.publications_of(&fleet(), "b").count() <= 23);
-    assert!(world.state.version_teams.len() <= 4);
+    assert!(
+        world
+            .state
+            .changes_of(&fleet(), &Owner::Team("b".into()))
+            .count()
+            <= 23
+    );
+    let with_parts = world
+        .state
+        .versions
+        .iter()
+        .filter(|(_, _, version)| !version.parts.is_empty());
+    assert!(with_parts.count() <= 5);
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Tests that rollbacks, retries and changed grants neither lose nor revive anybody's change.
 
 use super::*;
-use crate::TeamPublicationStatus::{Queued, Served};
-use crate::{Team, TeamCommand};
+use crate::ChangeStatus::{Queued, Reverted, Served, Withdrawn};
+use crate::{Owner, Team, TeamCommand};
 
 fn set_prefixes(team: &str, prefixes: &[&str]) -> Command {
     let grant = Team {
@@ -23,6 +23,35 @@ fn with_served_publication() -> TestFleet {
     world.submit("a", 1);
     world.run_queue(100, &[]);
     world
+}
+
+fn previous_part(world: &TestFleet) -> Option<u64> {
+    world
+        .state
+        .previous_part(&fleet(), &Owner::Team("a".into()))
+}
+
+#[test]
+fn an_undo_goes_one_step_back_and_ends_no_other_owner_s_change() {
+    let mut world = with_served_publication();
+    let own = world.submit("a", 2);
+    let other = world.submit("c", 1);
+    world.run_queue(20, &[]);
+    world.roll_back_team("a");
+    assert_eq!(world.serving(), [2, 2, 2]);
+    let withdrawn = Withdrawn { by: "a".into() };
+    assert_eq!(
+        [1, own, other].map(|id| world.status(id)),
+        [Served, withdrawn, Queued]
+    );
+    world.run_queue(200, &[]);
+    world.roll_back_team("c");
+    assert_eq!(world.serving(), [5, 5, 5]);
+    assert_eq!(
+        [1, other].map(|id| world.status(id)),
+        [Served, Reverted { version: 5 }]
+    );
+    assert_eq!(previous_part(&world), Some(1));
 }
 
 #[test]
@@ -63,12 +92,12 @@ fn prefixes_wait_for_pending_publications_and_a_new_one_ends_the_way_back() {
     assert!(world.apply(widen.clone()).is_err());
     assert!(world.apply(set_prefixes("a", &["/a/v2"])).is_err());
     world.run_queue(100, &[]);
-    assert_eq!(world.state.team_rollback_target(&fleet(), "a"), Some(2));
+    assert_eq!(previous_part(&world), Some(2));
     world.apply_ok(widen);
-    assert_eq!(world.state.team_rollback_target(&fleet(), "a"), None);
+    assert_eq!(previous_part(&world), None);
     world.submit("a", 3);
     world.run_queue(100, &[]);
-    assert_eq!(world.state.team_rollback_target(&fleet(), "a"), Some(3));
+    assert_eq!(previous_part(&world), Some(3));
 }
 
 #[test]
@@ -86,7 +115,7 @@ fn repeating_the_serving_endpoints_leaves_the_way_back_open() {
     let repeated = world.submit("a", 1);
     world.run_queue(100, &[]);
     assert_eq!(world.status(repeated), Served);
-    assert_eq!(world.state.team_rollback_target(&fleet(), "a"), Some(1));
+    assert_eq!(previous_part(&world), Some(1));
 }
 
 #[test]
@@ -106,7 +135,13 @@ fn an_operator_s_retry_revives_no_cancelled_publication() {
     let id = world.submit("a", 1);
     world.run_queue(20, &[]);
     let by = "a-ci".into();
-    world.apply_ok(TeamCommand::Cancel { id, by }.in_fleet(&fleet()));
+    world.apply_ok(
+        crate::ChangeCommand::Cancel {
+            id: crate::ChangeId::Team(id),
+            by,
+        }
+        .in_fleet(&fleet()),
+    );
     world.run_queue(100, &[]);
     let retried = world.apply(Command::SteerRollout {
         fleet: fleet(),

@@ -28,7 +28,7 @@ fn a_topic_changes_when_its_records_do_and_not_otherwise() {
 fn what_is_rejected_or_repeated_wakes_nobody() {
     let mut group = TestCluster::bootstrapped();
     group.join(1).expect("a seat");
-    let before = group.state.changes.clone();
+    let before = group.state.topics.clone();
     let transition = Command::SetNodeState {
         node_id: id(1),
         from: NodeState::Down,
@@ -38,7 +38,7 @@ fn what_is_rejected_or_repeated_wakes_nobody() {
     };
     group.apply(transition).expect_err("it is not down");
     group.publish(Some(Digest([9; 32])), 1).expect_err("stale");
-    assert_eq!(group.state.changes, before);
+    assert_eq!(group.state.topics, before);
 }
 
 #[test]

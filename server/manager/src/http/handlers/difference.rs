@@ -107,6 +107,7 @@ pub async fn between(
         to: Some(to),
         hides_secrets: !query.shows_secrets_to(&caller),
         shows_files: caller.may(Permission::Inspect),
+        context: None,
     };
     let diff = run_blocking(move || request.compare(&request.load(to)?)).await??;
     Ok((query.audit_marker(&caller), json_response(&view, diff)).into_response())
@@ -169,6 +170,7 @@ pub async fn diff_document(
         to: None,
         hides_secrets: !query.shows_secrets_to(&caller),
         shows_files: caller.may(Permission::Inspect),
+        context: None,
     };
     let compare = move || match team_part {
         Some((team, endpoints)) => request.compare_team(&team, endpoints),
@@ -196,19 +198,28 @@ pub struct DiffRequest {
     to: Option<u64>,
     hides_secrets: bool,
     shows_files: bool,
+    /// The lines around each change in the unified diff, or `None` for all.
+    pub context: Option<usize>,
 }
 
 impl DiffRequest {
-    /// Compares an unpublished document with the serving version, without showing secrets.
-    pub fn against_serving(api: &ApiContext, caller: &ApiCaller, composer: &FleetComposer) -> Self {
+    /// A review never shows secrets.
+    pub fn for_review(
+        api: &ApiContext,
+        caller: &ApiCaller,
+        composer: &FleetComposer,
+        from: u64,
+        to: Option<u64>,
+    ) -> Self {
         Self {
             settings: api.settings.clone(),
             state: composer.state.clone(),
             fleet: composer.fleet.clone(),
-            from: composer.serving_version(),
-            to: None,
+            from,
+            to,
             hides_secrets: true,
             shows_files: caller.may(Permission::Inspect),
+            context: None,
         }
     }
 
@@ -228,11 +239,11 @@ impl DiffRequest {
         )
     }
 
-    fn compare(&self, new_text: &[u8]) -> Result<api::ConfigurationDiff, ApiError> {
+    pub fn compare(&self, new_text: &[u8]) -> Result<api::ConfigurationDiff, ApiError> {
         self.compare_texts(&self.load(self.from)?, new_text)
     }
 
-    fn load(&self, number: u64) -> Result<Vec<u8>, ApiError> {
+    pub fn load(&self, number: u64) -> Result<Vec<u8>, ApiError> {
         if number == 0 {
             return Ok(b"{}".into());
         }
@@ -273,7 +284,13 @@ impl DiffRequest {
             endpoints_changed: difference.endpoints_changed,
             endpoints_removed: difference.endpoints_removed,
             changes: difference.changes,
-            unified: diff::unified(&old, &new, &format!("v{}", self.from), &new_name, None),
+            unified: diff::unified(
+                &old,
+                &new,
+                &format!("v{}", self.from),
+                &new_name,
+                self.context,
+            ),
             files,
             lost_protections: protections.lost,
             changed_protections: protections.changed,

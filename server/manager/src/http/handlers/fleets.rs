@@ -140,7 +140,7 @@ fn to_api_fleet(state: &ClusterState, fleet: &FleetRecord) -> api::Fleet {
         completed_version: Some(state.serving_version(&fleet.name)).filter(|it| *it > 0),
         has_policy: state.policy(&fleet.name).is_some(),
         freeze: state.freeze(&fleet.name).map(staged::rollout_view::freeze),
-        rollout: (state.latest_rollout(&fleet.name))
+        rollout: (state.current_rollout(&fleet.name))
             .map(|it| staged::rollout_view::summary(state, it)),
     }
 }

@@ -246,7 +246,8 @@ pub fn progress(state: &ClusterState, version: &VersionRecord) -> api::RolloutPr
 fn to_api_rollout(state: &ClusterState, version: &VersionRecord) -> api::Rollout {
     let progress = progress(state, version);
     let newest = state.fleet(&version.fleet).map_or(0, |fleet| fleet.newest);
-    let staged = state.rollout_of(&version.fleet, version.number);
+    let first = state.rollout_of(&version.fleet, version.number);
+    let staged = first.and_then(|first| state.continued_rollout(&version.fleet, first.id).ok());
     let mut nodes: Vec<_> = node_statuses(state, version).map(node).collect();
     nodes.sort_by(|a, b| {
         let rank = |it: &api::NodeRollout| match it.state {

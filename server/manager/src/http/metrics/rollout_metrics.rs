@@ -25,7 +25,7 @@ pub fn register(
         let is_frozen = state.freeze(fleet).is_some();
         frozen.get_or_create(&labels).set(is_frozen.into());
         (completed.get_or_create(&labels)).set(state.serving_version(fleet) as i64);
-        let Some(rollout) = state.latest_rollout(fleet) else {
+        let Some(rollout) = state.current_rollout(fleet) else {
             continue;
         };
         let counts = switched_counts(state, rollout);

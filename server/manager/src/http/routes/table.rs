@@ -6,10 +6,10 @@ use crate::http::{
     auth::permission::{Permission, Scope},
     handlers::{
         access::{self, api_keys, revocations},
-        audit, budget, bundles, clock, configuration, cookie, difference, discovery,
+        audit, budget, bundles, changes, clock, configuration, cookie, difference, discovery,
         embedded_features, events, feature_level, fleets, format, group, incidents, installation,
         join_tokens, keyring, licensing, managers, measurements, nodes, notifications, objectives,
-        operations, requests, restart, rollback, rollout, secret, sign_in, silences, snapshot,
+        operations, requests, restart, rollout, secret, sign_in, silences, snapshot,
         staged::{self, checks, enforcement, judge, policy},
         statistics, teams, timeline, tokens, trial,
     },
@@ -72,11 +72,21 @@ operations! {
         get "/v1/fleets/{fleet}/diff" => difference::between, Read in Fleet, LargeBody;
         post "/v1/fleets/{fleet}/check-files" => bundles::check_files, Check in Fleet, LargeBody;
         post "/v1/fleets/{fleet}/diff" => difference::diff_document, Check in Fleet, LargeBody;
-        post "/v1/fleets/{fleet}/rollback" => rollback::rollback, Publish in Fleet, SharedDeadline;
+        post "/v1/fleets/{fleet}/rollback" => changes::rollback::rollback, Publish in Fleet, SharedDeadline;
         get "/v1/fleets/{fleet}/files/{sha256}" => bundles::export, Inspect in Fleet, LargeBody;
         put "/v1/fleets/{fleet}/files/{sha256}" => bundles::store, Publish in Fleet, LargeBody, SharedDeadline, ForTeams;
         post "/v1/fleets/{fleet}/render" => bundles::render, Operate in Fleet, LargeBody;
         post "/v1/fleets/{fleet}/trials" => trial::run, Publish in Fleet, LargeBody, ForTeams;
+    }
+    "Changes" {
+        get "/v1/fleets/{fleet}/changes" => changes::list, Read in Fleet;
+        get "/v1/fleets/{fleet}/changes/{change}" => changes::show, Read in Fleet;
+        get "/v1/fleets/{fleet}/changes/{change}/review" => changes::review::show, Read in Fleet;
+        post "/v1/fleets/{fleet}/changes/{change}/approve" => changes::approve, Operate in Fleet;
+        post "/v1/fleets/{fleet}/changes/{change}/reject" => changes::reject, Operate in Fleet;
+        post "/v1/fleets/{fleet}/changes/{change}/cancel" => changes::cancel, Publish in Fleet, ForTeams;
+        get "/v1/fleets/{fleet}/owner" => changes::owner, Read in Fleet;
+        post "/v1/fleets/{fleet}/platform/rollback" => changes::rollback::undo_platform, Publish in Fleet;
     }
     "Teams" {
         get "/v1/fleets/{fleet}/teams" => teams::list, Read in Fleet;
@@ -84,13 +94,13 @@ operations! {
         put "/v1/fleets/{fleet}/teams/{team}" => teams::set, Administer in Fleet;
         delete "/v1/fleets/{fleet}/teams/{team}" => teams::remove, Administer in Fleet;
         get "/v1/fleets/{fleet}/teams/{team}/endpoints" => teams::endpoints, Read in Fleet;
-        post "/v1/fleets/{fleet}/teams/{team}/publications" => teams::publish::publish, Publish in Fleet, LargeBody, ForTeams;
-        post "/v1/fleets/{fleet}/teams/{team}/rollback" => teams::publish::roll_back, Publish in Fleet, ForTeams;
-        get "/v1/fleets/{fleet}/publications" => teams::queue::list, Read in Fleet;
-        get "/v1/fleets/{fleet}/publications/{publication}" => teams::queue::show, Read in Fleet;
-        get "/v1/fleets/{fleet}/publications/{publication}/diff" => teams::queue::diff, Read in Fleet;
-        post "/v1/fleets/{fleet}/publications/{publication}/approve" => teams::queue::approve, Operate in Fleet;
-        post "/v1/fleets/{fleet}/publications/{publication}/cancel" => teams::queue::cancel, Publish in Fleet, ForTeams;
+        post "/v1/fleets/{fleet}/teams/{team}/publications" => changes::team::publish, Publish in Fleet, LargeBody, ForTeams;
+        post "/v1/fleets/{fleet}/teams/{team}/rollback" => changes::team::roll_back, Publish in Fleet, ForTeams;
+        get "/v1/fleets/{fleet}/publications" => changes::publications::list, Read in Fleet;
+        get "/v1/fleets/{fleet}/publications/{publication}" => changes::publications::show, Read in Fleet;
+        get "/v1/fleets/{fleet}/publications/{publication}/diff" => changes::publications::diff, Read in Fleet;
+        post "/v1/fleets/{fleet}/publications/{publication}/approve" => changes::publications::approve, Operate in Fleet;
+        post "/v1/fleets/{fleet}/publications/{publication}/cancel" => changes::publications::cancel, Publish in Fleet, ForTeams;
     }
     "Rollouts" {
         get "/v1/fleets/{fleet}/rollout" => rollout::show, Read in Fleet;

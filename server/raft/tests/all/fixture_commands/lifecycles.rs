@@ -1,11 +1,12 @@
 //! Fixture steps that create and remove versions, fleets and nodes.
 
 use krakend_domain::{
-    AccessChange, AccessCommand, ApiKeyUsage, Bottleneck, CheckKind, Command, CompactSample,
-    DestinationConfig, Digest, ExternalCheck, FleetName, GatewayKind, HOUR_MS, IncidentCommand,
-    IncidentKey, IncidentObservation, IncidentSeverity, IncidentSubject, IncidentValue,
-    JoinTokenRecord, ManagerResource, NewApiKey, NodeId, NotificationCommand, NotificationFormat,
-    SampleStreamId, SecretText, StateBudget, StatisticsSample, VersionPublication,
+    AccessChange, AccessCommand, ApiKeyUsage, Bottleneck, ChangeCommand, ChangeContent, ChangeKind,
+    ChangeRequest, CheckKind, Command, CompactSample, DestinationConfig, Digest, ExternalCheck,
+    FleetName, GatewayKind, HOUR_MS, IncidentCommand, IncidentKey, IncidentObservation,
+    IncidentSeverity, IncidentSubject, IncidentValue, JoinTokenRecord, ManagerResource, NewApiKey,
+    NodeId, NotificationCommand, NotificationFormat, SampleStreamId, SecretText, StateBudget,
+    StatisticsSample, VersionPublication,
 };
 use uuid::Uuid;
 
@@ -330,7 +331,12 @@ pub fn level_14_steps() -> Vec<FixtureStep> {
         })),
         by: "admin".into(),
     };
-    let commands = [Command::Notification(Box::new(destination)), check];
+    let restart = ChangeCommand::Submit {
+        request: Box::new(ChangeRequest::new(ChangeKind::Restart, "admin")),
+        content: ChangeContent::None,
+    };
+    let restart = restart.in_fleet(&FleetName::default_fleet());
+    let commands = [Command::Notification(Box::new(destination)), check, restart];
     commands.into_iter().map(audited).map(fixed_step).collect()
 }
 

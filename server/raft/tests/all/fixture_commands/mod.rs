@@ -115,6 +115,19 @@ pub fn kinds_at_level(level: u32) -> Vec<&'static str> {
             "audited request",
         ]);
     }
+    if level >= 14 {
+        // Versions, rollouts and changes have these in their own records.
+        let merged = [
+            "bundle",
+            "version history",
+            "rollout's judge",
+            "rollout's review",
+            "queue of teams",
+            "version's teams",
+        ];
+        kinds.retain(|kind| !merged.contains(kind));
+        kinds.extend(["platform's change", "owner", "counters of changes"]);
+    }
     kinds
 }
 

@@ -137,6 +137,8 @@ pub struct Entry {
     effect: Option<(View, View)>,
     /// Whether its owner has since gained endpoints, or the fleet has gone back.
     is_disturbed: bool,
+    /// Whether it serves because the fleet has returned to a version that has it.
+    is_revived: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -148,6 +150,8 @@ pub struct Model {
     pub entries: Vec<Entry>,
     /// Each job's last acknowledged publication, if that had `if_changed`.
     pub jobs: BTreeMap<(Actor, Slot), Publication>,
+    /// The jobs whose last input has made no change.
+    idle_jobs: BTreeSet<(Actor, Slot)>,
     pub seen: Observation,
     /// Everything that has served, oldest first, without repetitions in a row.
     history: Vec<View>,
@@ -165,6 +169,7 @@ impl Default for Model {
             has_billing_team: false,
             entries: Vec::new(),
             jobs: BTreeMap::new(),
+            idle_jobs: BTreeSet::new(),
             seen: Observation::default(),
             history: Vec::new(),
             unapproved: BTreeMap::new(),
@@ -210,6 +215,11 @@ impl Model {
             .collect()
     }
 
+    /// The released level has no record of an input that made no change.
+    pub fn raise_level(&mut self) {
+        self.jobs.retain(|job, _| !self.idle_jobs.contains(job));
+    }
+
     pub fn set_billing_team(&mut self, exists: bool) {
         if self.has_billing_team == exists {
             return;
@@ -242,7 +252,11 @@ impl Model {
         let statuses = &self.seen.statuses;
         let is_busy = statuses.iter().any(|status| status.is_rolling_out());
         for (entry, status) in self.entries.iter().zip(statuses) {
-            let Status::Waits { has_reason } = *status else {
+            let Status::Waits {
+                has_reason,
+                is_paused: false,
+            } = *status
+            else {
                 continue;
             };
             let is_held = self.is_frozen && !entry.actor.is_person();

@@ -201,7 +201,11 @@ impl Model {
         if publication.if_changed {
             self.jobs.insert((actor, slot), publication);
         }
+        if receipt.effect != ChangeEffect::Created && !is_repeat {
+            self.idle_jobs.insert((actor, slot));
+        }
         if receipt.effect == ChangeEffect::Created {
+            self.idle_jobs.remove(&(actor, slot));
             let was_barred = self.barred.remove(&(slot, content));
             let is_lifted = !matches!(flag, Flag::None | Flag::Override | Flag::EvenIfUnchanged);
             require(
@@ -261,6 +265,7 @@ impl Model {
                 undone.is_some_and(|index| self.entries[index].intent == Intent::Undo);
             let was_refused =
                 undone.is_some_and(|index| self.seen.statuses[index] == Status::Failed);
+            let is_revived = undone.is_some_and(|index| self.entries[index].is_revived);
             // The nodes' refusal may have defeated an undo, which can then be repeated.
             let mut others = Slot::ALL
                 .into_iter()
@@ -268,7 +273,9 @@ impl Model {
             let spares_others = others.all(|other| now.serving.get(other) == before.get(other));
             let is_exact = match expected {
                 Some(expected) => now.serving == expected,
-                None if named == Some(None) || (is_undo_again && was_refused) => spares_others,
+                None if named == Some(None) || is_revived || (is_undo_again && was_refused) => {
+                    spares_others
+                }
                 None => now.serving == before,
             };
             require(is_exact, Promise::UndoIsExact, || {
@@ -333,6 +340,7 @@ impl Entry {
             needs_canary_approval: false,
             effect: None,
             is_disturbed: false,
+            is_revived: false,
         }
     }
 }

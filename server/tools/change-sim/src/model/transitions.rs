@@ -25,13 +25,23 @@ impl Model {
                 Promise::Accounted,
                 || format!("{entry:?} has vanished"),
             )?;
-            let was_paused = before == Some(Status::RollsOut { is_paused: true });
+            // A pause holds one version. If that fails, the other teams in it go on.
+            let was_paused = before == Some(Status::RollsOut { is_paused: true })
+                && !matches!(event, Event::Worked(Work::PreparationFailed));
             require(
                 !was_paused || !matches!(status, Status::Waits { .. }),
                 Promise::NothingReturnsUnasked,
                 || format!("{entry:?} was paused, and will start again"),
             )?;
             let was_waiting = was_open && !before.is_some_and(Status::is_rolling_out);
+            // The fleet may return to a version that has this content, and that has passed its own checks.
+            let is_restored = status == Status::Served
+                && matches!(entry.intent, Intent::Publish(_))
+                && self.completes_restore(now);
+            if is_restored || (status == Status::Served && !was_open) {
+                self.entries[index].is_revived = true;
+                continue;
+            }
             if was_waiting && (status.is_rolling_out() || status == Status::Served) {
                 self.check_start(index, now)?;
             }
@@ -42,6 +52,14 @@ impl Model {
             }
         }
         Ok(())
+    }
+
+    fn completes_restore(&self, now: &Observation) -> bool {
+        self.entries.iter().enumerate().any(|(index, entry)| {
+            matches!(entry.intent, Intent::Restore(_))
+                && now.statuses[index] == Status::Served
+                && self.last_status(index).is_none_or(Status::is_pending)
+        })
     }
 
     /// Whether the entry only takes something back, which no freeze and no review may delay.

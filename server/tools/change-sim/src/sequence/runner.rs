@@ -346,6 +346,7 @@ impl Runner {
             Step::RaiseLevel => {
                 // A backup from before would undo the raise.
                 self.backup = None;
+                self.model.raise_level();
                 group.must(Command::RaiseFeatureLevel {
                     level: FEATURE_LEVEL,
                     by,

@@ -86,7 +86,7 @@ async fn review(form: FormState, owner: &Team) -> Result<ConfirmPrompt, RequestE
             Method::POST,
             url,
             Some(document),
-            "Submitted. The Teams tab shows the outcome.".to_owned(),
+            "Submitted. The Changes tab shows the outcome.".to_owned(),
         ),
     })
 }

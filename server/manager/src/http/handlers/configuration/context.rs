@@ -2,7 +2,7 @@
 
 use axum::http::HeaderMap;
 use bytes::Bytes;
-use krakend_domain::{ClusterState, Command, FleetName, Millis};
+use krakend_domain::{ClusterState, Command, FleetName, Millis, Submitter};
 use krakend_gateway::KrakendCheckResult;
 use uuid::Uuid;
 
@@ -95,6 +95,11 @@ impl<W> AdmissionContext for HttpPublishContext<'_, W> {
 
     fn now_ms(&self) -> Millis {
         clock::now_ms()
+    }
+
+    fn submitter(&self, state: &ClusterState, fleet: &FleetName) -> Submitter {
+        let token = self.caller.audit_actor().token_id;
+        state.submitter(fleet, token, self.caller.override_reason.as_deref())
     }
 }
 

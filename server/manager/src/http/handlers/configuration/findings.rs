@@ -6,11 +6,12 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
+use krakend_domain::{CommandError, Decision};
 use krakend_gateway::{ConfigReport, Finding, FindingSeverity};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use crate::http::problem::ApiError;
+use crate::{http::problem::ApiError, publishing::Prediction};
 
 /// Query parameters for checking a configuration.
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -20,8 +21,6 @@ pub struct ConfigCheckQuery {
     #[serde(default)]
     #[param(default = false)]
     summary: bool,
-    /// The findings that the publication will declare, separated by commas; the request is rejected if one is malformed
-    pub expect: Option<String>,
     /// The body has only this team's endpoints
     pub team: Option<String>,
 }
@@ -35,6 +34,7 @@ pub fn to_api_report(report: &ConfigReport) -> api::Checked {
     api::Checked {
         findings: report.findings.iter().map(finding).collect(),
         summary: summary.collect(),
+        prediction: None,
     }
 }
 
@@ -46,8 +46,35 @@ pub enum CheckOutput {
     WithSummary(api::Checked),
 }
 
-pub fn check_response(report: &ConfigReport, query: &ConfigCheckQuery) -> Response {
-    let checked = to_api_report(report);
+fn to_api_prediction(decision: &Result<Decision, CommandError>) -> api::Prediction {
+    let (outcome, message) = match decision {
+        Ok(Decision::Unchanged(_)) => ("unchanged", "would change nothing".into()),
+        Ok(Decision::Withdraw) => (
+            "withdraws",
+            "would end its owner's pending change, because this content serves".into(),
+        ),
+        Ok(Decision::AtOnce) => ("at-once", "would go to all nodes at once".into()),
+        Ok(Decision::AwaitApproval) => ("awaits-approval", "would wait for approval".into()),
+        Ok(Decision::Wait(blocker)) => ("queued", format!("would wait, because {blocker}")),
+        Ok(Decision::RollOut) => ("rolls-out", "would begin a rollout".into()),
+        Err(_) => ("refused", "would be refused".into()),
+    };
+    api::Prediction {
+        outcome: outcome.into(),
+        message: format!("publishing it now {message}"),
+    }
+}
+
+/// Below the feature level of changes the prediction is not exact, and is left out.
+pub fn check_response(
+    prediction: &Prediction,
+    is_exact: bool,
+    query: &ConfigCheckQuery,
+) -> Response {
+    let mut checked = to_api_report(&prediction.warnings);
+    if is_exact {
+        checked.prediction = Some(to_api_prediction(&prediction.decision));
+    }
     let body = if query.summary {
         CheckOutput::WithSummary(checked)
     } else {

@@ -14,15 +14,14 @@ use axum::{
     response::Response,
 };
 use krakend_api as api;
-use krakend_domain::{
-    ChangeKind, ChangeRequest, FleetName, Owner, Repetition, VersionRecord, WatchTopic,
-};
+use krakend_domain::{ClusterState, FleetName, Owner, VersionRecord, WatchTopic};
 use krakend_raft::StateView;
 use krakend_redact::{placeholder, redact_json};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::{
+    changes::{ChangeQuery, RequestQueries},
     rollout,
     staged::{
         judge::JudgeOptionsQuery,
@@ -57,20 +56,6 @@ pub use response::publication_response;
 pub const MAX_BODY_BYTES: usize = MAX_UNPACKED_BYTES;
 
 pub const MAX_MESSAGE_CHARS: usize = 500;
-
-/// Query parameters for publishing a version.
-#[derive(Debug, Default, Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
-pub struct PublishQuery {
-    /// Description of the change
-    #[serde(default)]
-    #[param(max_length = 500)]
-    message: String,
-    /// Create a version even if the newest has the same content, so that the history records it under this author
-    #[serde(default)]
-    #[param(default = false)]
-    even_if_unchanged: bool,
-}
 
 /// Query parameters shared by checking and publishing.
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -229,11 +214,13 @@ fn has_template(document: &serde_json::Value) -> bool {
 }
 
 /// Check a configuration without publishing it
+///
+/// Takes the parameters of a publication, and decides as that would.
 #[utoipa::path(
     post,
     path = "/v1/fleets/{fleet}/check",
     operation_id = "post_fleets_fleet_check",
-    params(common::Fleet, findings::ConfigCheckQuery, ConfigAdmissionQuery),
+    params(common::Fleet, findings::ConfigCheckQuery, ConfigAdmissionQuery, ChangeQuery, RolloutOptionsQuery, JudgeOptionsQuery),
     request_body(content = inline(common::ConfigurationSchema), description = "A KrakenD configuration, version 3 or 4"),
     responses(
         (status = 200, body = inline(findings::CheckOutput), description = "The configuration would be accepted; lists any warnings"),
@@ -242,23 +229,22 @@ fn has_template(document: &serde_json::Value) -> bool {
         (status = 504),
     ),
 )]
+#[expect(clippy::too_many_arguments, reason = "each parameter is an extractor")]
 pub async fn check(
     State(api): State<Arc<ApiContext>>,
     caller: ApiCaller,
     Path(fleet): Path<String>,
     Query(query): Query<findings::ConfigCheckQuery>,
     Query(admission): Query<ConfigAdmissionQuery>,
+    queries: RequestQueries,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
     let fleet = parse_fleet_name(&fleet)?;
     check_document_size(&api, &body)?;
-    let expected = super::staged::judge::parse_expectations(query.expect.as_deref())?;
+    let (caller, request) =
+        queries.into_request(&api, caller, &fleet, query.team.clone().into())?;
     let context = HttpPublishContext::new(&api, &caller, &headers);
-    caller.require_team(&fleet, query.team.as_deref())?;
-    let mut request =
-        ChangeRequest::new(ChangeKind::Publish(query.team.clone().into()), &caller.name);
-    request.judge.expected = expected;
     let draft = Draft {
         fleet: fleet.clone(),
         body,
@@ -270,7 +256,10 @@ pub async fn check(
         allow_warnings: admission.allow_warnings,
     };
     match publishing::check(&context, &draft).await {
-        Ok(report) => Ok(findings::check_response(&report, &query)),
+        Ok(prediction) => {
+            let is_exact = api.group.inspect(ClusterState::has_change_level);
+            Ok(findings::check_response(&prediction, is_exact, &query))
+        }
         Err(error) => Err(response::explain(&api, fleet, error).await),
     }
 }
@@ -289,7 +278,7 @@ pub async fn check(
     operation_id = "post_fleets_fleet_versions",
     params(
         common::Fleet,
-        PublishQuery,
+        ChangeQuery,
         ConfigAdmissionQuery,
         RolloutOptionsQuery,
         JudgeOptionsQuery,
@@ -300,67 +289,42 @@ pub async fn check(
     request_body(content = inline(common::ConfigurationSchema), description = "A KrakenD configuration, version 3 or 4"),
     responses((status = 201, body = api::Published), (status = 428), (status = 500)),
 )]
-#[expect(clippy::too_many_arguments, reason = "each parameter is an extractor")]
 pub async fn publish(
     State(api): State<Arc<ApiContext>>,
     caller: ApiCaller,
     Path(fleet): Path<String>,
-    Query(query): Query<PublishQuery>,
     Query(admission): Query<ConfigAdmissionQuery>,
-    Query(rollout_options): Query<RolloutOptionsQuery>,
-    Query(judge_options): Query<JudgeOptionsQuery>,
+    queries: RequestQueries,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
     let fleet = parse_fleet_name(&fleet)?;
     let parent = parse_precondition(&headers)?;
-    let caller = caller.with_override(rollout_options.override_reason.as_deref())?;
-    let (mut rollout_options, judge_options) = (
-        rollout_options.into_options(&caller)?,
-        judge_options.into_options()?,
-    );
-    // Clients confirm removals also when there are none, so an enforced policy ignores that instead of refusing it.
-    if caller.override_reason.is_none()
-        && api
-            .group
-            .inspect(|state| state.enforcement(&fleet).is_some())
-    {
-        rollout_options.removals_confirmed = false;
-    }
+    let (caller, request) = queries.into_request(&api, caller, &fleet, Owner::Platform)?;
     check_document_size(&api, &body)?;
-    check_message_length(&query.message)?;
-    let parent_text = parent.map(|parent| parent.to_string()).unwrap_or_default();
-    let options_fingerprint = options::fingerprint(&rollout_options, &judge_options);
-    let fingerprint: [&[u8]; 6] = [
-        b"POST version",
-        fleet.as_str().as_bytes(),
-        parent_text.as_bytes(),
-        query.message.as_bytes(),
-        &body,
-        &options_fingerprint,
-    ];
-    let fingerprint = &fingerprint[..if options_fingerprint.is_empty() { 5 } else { 6 }];
-    let context = HttpPublishContext::new(&api, &caller, &headers).with_writer(fingerprint);
     let draft = Draft {
         fleet: fleet.clone(),
-        body: body.clone(),
-        request: ChangeRequest {
-            message: query.message.clone(),
-            options: rollout_options,
-            judge: judge_options,
-            repetition: if query.even_if_unchanged {
-                Repetition::Always
-            } else {
-                Repetition::UnlessPresent
-            },
-            ..ChangeRequest::new(ChangeKind::Publish(Owner::Platform), &caller.name)
-        },
+        body,
+        request,
         parent,
         base: admission.base.map(DraftBase::Version),
         allow_warnings: admission.allow_warnings,
     };
+    let parent_text = parent.map(|parent| parent.to_string()).unwrap_or_default();
+    let options_fingerprint = options::fingerprint(&draft.request.options, &draft.request.judge);
+    let mut fingerprint = vec![
+        b"POST version",
+        fleet.as_str().as_bytes(),
+        parent_text.as_bytes(),
+        draft.request.message.as_bytes(),
+        &draft.body,
+    ];
+    if !options_fingerprint.is_empty() {
+        fingerprint.push(&options_fingerprint);
+    }
+    let context = HttpPublishContext::new(&api, &caller, &headers).with_writer(&fingerprint);
     let result = publishing::publish(&context, &draft).await;
-    publication_response(&api, fleet, result).await
+    publication_response(&api, fleet.clone(), result).await
 }
 
 pub fn parse_fleet_name(text: &str) -> Result<FleetName, ApiError> {

@@ -81,7 +81,9 @@ impl From<PublishError<Self>> for ApiError {
                         (StatusCode::CONFLICT, "already-newest")
                     }
                     AdmissionError::StaleBase(_) => (StatusCode::CONFLICT, "drops-changes"),
-                    AdmissionError::MalformedBase | AdmissionError::Declaration(_) => {
+                    AdmissionError::MalformedBase
+                    | AdmissionError::SharedRollout
+                    | AdmissionError::Declaration(_) => {
                         (StatusCode::UNPROCESSABLE_ENTITY, "bad-team")
                     }
                     AdmissionError::NotComposable(_) => (StatusCode::CONFLICT, "team-state"),
@@ -114,7 +116,14 @@ fn success_response(
     fleet: &FleetName,
     receipt: Receipt<CommittedWrite>,
 ) -> Result<Response, ApiError> {
-    let Some((number, digest)) = receipt.change.version else {
+    // A job's last input may be older than every version that is still listed.
+    let serving = || {
+        api.group.inspect(|state| {
+            let version = state.version(fleet, state.serving_version(fleet))?;
+            Some((version.number, version.digest))
+        })
+    };
+    let Some((number, digest)) = receipt.change.version.or_else(serving) else {
         let detail = "unexpected result of a publication";
         return Err(ApiError::new(
             StatusCode::INTERNAL_SERVER_ERROR,
@@ -135,6 +144,10 @@ fn success_response(
         summary: warnings.summary,
         unchanged: receipt.change.effect != ChangeEffect::Created,
         rollout: receipt.change.rollout,
+        change: match receipt.change.effect {
+            ChangeEffect::Withdrawn => None,
+            _ => receipt.change.change.map(|id| id.to_string()),
+        },
     };
     let mut response = created_response(fleet, &digest, body);
     response

@@ -75,6 +75,8 @@ pub async fn list(
 }
 
 /// Get a staged rollout with its batches and comparisons
+///
+/// If its change has gone on in a later rollout, the response describes that one.
 #[utoipa::path(
     get,
     path = "/v1/fleets/{fleet}/rollouts/{rollout}",
@@ -90,8 +92,7 @@ pub async fn show(
     let fleet = parse_fleet_name(&fleet)?;
     let view = read_state(&api, &read, &TOPICS).await?;
     require_fleet(&view.state, &fleet)?;
-    let rollout = view.state.rollout(&fleet, id);
-    let rollout = rollout.ok_or(CommandError::NoSuchRollout(id))?;
+    let rollout = view.state.continued_rollout(&fleet, id)?;
     Ok(json_response(
         &view,
         rollout_view::full_view(&view.state, rollout),
@@ -244,7 +245,7 @@ async fn require_current_judgement(
 ) -> Result<(), ApiError> {
     let state = linearizable(api, request_deadline(headers)?).await?.state;
     let term = api.group.leadership().borrow().term;
-    let is_unjudged = state.rollout(fleet, id).is_some_and(|it| {
+    let is_unjudged = state.continued_rollout(fleet, id).is_ok_and(|it| {
         it.allows(RolloutAction::Approve) && state.is_unjudged_since_election(it, term, now_ms())
     });
     if is_unjudged {

@@ -3,8 +3,8 @@
 use krakend_api as api;
 use krakend_domain::{
     BatchMember, ClusterState, ComparisonDetails, JudgeNote, NodeRecord, NodeState,
-    ResponseMetrics, ReviewStatus, Rollout, RolloutAction, RolloutChange, RolloutFreeze,
-    RolloutPhase, TrafficComparison, plural,
+    ResponseMetrics, Rollout, RolloutAction, RolloutChange, RolloutFreeze, RolloutPhase,
+    TrafficComparison, plural,
 };
 
 use super::{judge::to_api_settings, options::to_api_rules};
@@ -50,9 +50,9 @@ pub fn summary(state: &ClusterState, rollout: &Rollout) -> api::RolloutSummary {
         RolloutChange::Gateway(kind) => (api::RolloutChange::Gateway, Some(to_api::gateway(kind))),
     };
     let awaits_review = state.awaits_review(rollout);
-    let actions = RolloutAction::ALL.into_iter().filter(|action| {
-        rollout.allows(*action) || (awaits_review && *action == RolloutAction::Approve)
-    });
+    let actions = RolloutAction::ALL
+        .into_iter()
+        .filter(|action| state.allows(rollout, *action));
     let actions = actions.map(|action| match action {
         RolloutAction::Pause => api::RolloutAction::Pause,
         RolloutAction::Resume => api::RolloutAction::Resume,
@@ -80,10 +80,8 @@ pub fn summary(state: &ClusterState, rollout: &Rollout) -> api::RolloutSummary {
         author: rollout.author.clone(),
         phase: phase(state, rollout),
         awaits_review,
-        reviewed_by: match state.review(rollout).map(|review| &review.status) {
-            Some(ReviewStatus::Approved { by }) => Some(by.clone()),
-            _ => None,
-        },
+        reviewed_by: state.reviewer(rollout).map(Into::into),
+        changes: rollout.changes.iter().map(ToString::to_string).collect(),
         message: status_message(state, rollout, &unconfirmed),
         reason: rollout.reason.as_ref().map(|reason| api::RolloutReason {
             kind: reason.kind().into(),
@@ -101,7 +99,7 @@ pub fn summary(state: &ClusterState, rollout: &Rollout) -> api::RolloutSummary {
 }
 
 /// The judge's notes to display. A suspected regression is shown only while it extends the window or blocks approval.
-fn notes<'s>(state: &'s ClusterState, rollout: &Rollout) -> impl Iterator<Item = &'s JudgeNote> {
+fn notes<'s>(state: &'s ClusterState, rollout: &'s Rollout) -> impl Iterator<Item = &'s JudgeNote> {
     let is_undecided = matches!(
         rollout.phase,
         RolloutPhase::Verifying | RolloutPhase::AwaitingApproval
@@ -154,6 +152,13 @@ fn status_message(state: &ClusterState, rollout: &Rollout, unconfirmed: &[&NodeR
         _ if rollout.is_paused() => format!("Paused {subject} on {progress}{reason_suffix}"),
         RolloutPhase::Preparing if state.awaits_review(rollout) => {
             format!("Waiting for a second person to approve {subject}, which no node has yet")
+        }
+        RolloutPhase::Preparing if rollout.is_parked() => {
+            let mut changes = state.changes_in(rollout);
+            match changes.find_map(|change| state.blocker(&rollout.fleet, change)) {
+                Some(blocker) => format!("Queued {subject}, because {blocker}"),
+                None => format!("Queued {subject}"),
+            }
         }
         RolloutPhase::Preparing | RolloutPhase::Switching
             if nodes == 0 && rollout.change == RolloutChange::Version =>

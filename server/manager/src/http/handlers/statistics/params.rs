@@ -16,7 +16,7 @@ const MAX_TOP: usize = 2_000;
 const MAX_RANGE_S: u64 = 31 * 86_400;
 
 /// Query parameters for reading statistics.
-#[derive(Clone, Debug, Serialize, Deserialize, IntoParams)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct StatisticsParams {
     /// Fleet to query; defaults to the fleet of `node`, otherwise `default`
@@ -61,6 +61,14 @@ fn order_schema() -> Object {
 }
 
 impl StatisticsParams {
+    pub(super) fn last_day(fleet: &FleetName) -> Self {
+        Self {
+            fleet: Some(fleet.to_string()),
+            range_s: Some(86_400),
+            ..Self::default()
+        }
+    }
+
     /// If the query names a node but no fleet, fills in that node's fleet.
     pub(super) fn infer_fleet(&mut self, state: &ClusterState) {
         let Some(id) = self.node.map(NodeId).filter(|_| self.fleet.is_none()) else {

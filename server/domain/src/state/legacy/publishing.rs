@@ -1,7 +1,9 @@
 //! Publishes a version, at once or in a rollout, and bars content that has failed one.
 
+use uuid::Uuid;
+
 use super::rollouts::RolloutTarget;
-use super::{ApplyTransaction, ClusterState};
+use crate::state::{ApplyTransaction, ClusterState};
 use crate::{
     CommandError, CommandOutput, Digest, ExpectedFinding, FailureAction, FleetName, JudgeOptions,
     Rollout, RolloutChange, RolloutOptions, RolloutPhase, RolloutReason, VersionHistory,
@@ -9,15 +11,6 @@ use crate::{
 };
 
 impl ClusterState {
-    fn failed_content_error(&self, failed: &Rollout) -> CommandError {
-        let reason = failed.reason.as_ref().map(RolloutReason::to_string);
-        CommandError::FailedContent {
-            version: failed.version,
-            reason: reason.unwrap_or_default(),
-            retry: self.suggested_command(failed, "retry"),
-        }
-    }
-
     fn barring_rollout(&self, fleet: &FleetName, digest: Digest) -> Option<&Rollout> {
         let mut rollouts = self.rollouts(fleet);
         rollouts
@@ -93,7 +86,7 @@ impl ApplyTransaction<'_> {
             rollout.is_none_or(|it| it.phase == RolloutPhase::Complete)
                 && !(state.tracks_serving() && is_untried())
         };
-        let goes_back = match (options.rollback_to, self.binding) {
+        let goes_back = match (options.rollback_to, self.legacy.binding) {
             (None, _) => false,
             (Some(number), None) => has_served(number),
             (Some(_), Some(_)) => self.is_way_back(publication),
@@ -106,7 +99,7 @@ impl ApplyTransaction<'_> {
         let is_overridden = |it: &Rollout| {
             let is_new = options.removals_confirmed && !it.options.removals_confirmed;
             (is_new && matches!(it.reason, Some(RolloutReason::ClientErrors { .. })))
-                || state.overrides_bar(it, options, &self.judge_options)
+                || state.overrides_bar(it, options, &self.legacy.judge)
         };
         let failed = state.barring_rollout(fleet, publication.digest);
         if let Some(failed) = failed.filter(|it| !is_overridden(it)) {
@@ -136,6 +129,41 @@ impl ApplyTransaction<'_> {
             return Ok(self.publish_at_once(publication, options, options.rollback_to.is_some()));
         }
         Ok(self.publish_in_stages(publication, options))
+    }
+
+    /// Publishes the assembled chunks as a version and deletes them. If the publication is rejected, the chunks remain.
+    pub(super) fn apply_publish_upload(
+        &mut self,
+        upload: Uuid,
+        publication: &VersionPublication,
+        options: &RolloutOptions,
+    ) -> Result<CommandOutput, CommandError> {
+        let assembled = VersionPublication {
+            body: self.assemble_upload(upload)?,
+            ..publication.clone()
+        };
+        let published = self.apply_publish(&assembled, options)?;
+        self.remove_upload(upload);
+        Ok(published)
+    }
+
+    /// Checks that all `files` are stored, runs `publish`, and links the files to the new version.
+    pub(super) fn publish_with_files(
+        &mut self,
+        fleet: &FleetName,
+        files: Option<&Vec<Digest>>,
+        publish: impl FnOnce(&mut Self) -> Result<CommandOutput, CommandError>,
+    ) -> Result<CommandOutput, CommandError> {
+        self.state.ensure_fleet(fleet)?;
+        self.state
+            .ensure_files(fleet, files.map_or(&[], Vec::as_slice))?;
+        let published = publish(self)?;
+        if let (Some(files), Some(number)) = (files, self.state.fleet(fleet).map(|it| it.newest)) {
+            self.state.versions.update(fleet, &number, |version| {
+                version.files = Some(files.clone())
+            });
+        }
+        Ok(published)
     }
 
     /// Creates the version, with the teams' publications of the version that it restores or replaces.
@@ -179,14 +207,13 @@ impl ApplyTransaction<'_> {
         let target = RolloutTarget {
             change: RolloutChange::Version,
             version: number,
-            digest: publication.digest,
         };
         let options = &self.inherit_options(publication, options);
         self.lift_bars(fleet, publication.digest);
         CommandOutput::RollingOut {
             number,
             digest: publication.digest,
-            rollout: self.begin_rollout(fleet, target, options, &publication.author),
+            rollout: self.begin_legacy_rollout(fleet, target, options, &publication.author),
         }
     }
 
@@ -236,7 +263,7 @@ impl ApplyTransaction<'_> {
             return options.clone();
         };
         // The running rollout may have options that an admin allowed only for that one.
-        if self.binding.is_some() {
+        if self.legacy.binding.is_some() {
             return options.clone();
         }
         self.inherit_judge_options(&running);

@@ -1,12 +1,10 @@
 //! Applies what teams and operators do with publications: submit, approve, cancel and roll back.
 
-use std::sync::Arc;
-
-use super::{ApplyTransaction, ClusterState};
+use super::publication::{TeamPublication, TeamPublicationStatus};
+use crate::state::{ApplyTransaction, ClusterState};
 use crate::{
-    CommandError, CommandOutput, Digest, EventKind, FleetName, PolicyViolation, RecordKey,
-    RolloutOptions, TeamContent, TeamPublication, TeamPublicationStatus, TeamRollback,
-    TeamSubmission,
+    ChangeId, CommandError, CommandOutput, Digest, EventKind, FleetName, PolicyViolation,
+    RolloutOptions, TeamContent, TeamRollback, TeamSubmission,
 };
 
 /// A team retains this many publications, besides the pending ones and the one that serves.
@@ -21,12 +19,12 @@ impl ClusterState {
     }
 
     /// The team's newest publication with this content, if its canary failed or it was reverted.
-    pub fn barring_publication<'s>(
-        &'s self,
+    fn barring_publication(
+        &self,
         fleet: &FleetName,
-        team: &'s str,
+        team: &str,
         digest: Digest,
-    ) -> Option<&'s Arc<TeamPublication>> {
+    ) -> Option<TeamPublication> {
         let mut same = self
             .publications_of(fleet, team)
             .filter(|publication| publication.digest == digest);
@@ -65,12 +63,12 @@ impl ApplyTransaction<'_> {
         let barring = self
             .state
             .barring_publication(fleet, team, submission.digest);
-        if let Some(earlier) = barring {
+        if let Some(earlier) = &barring {
             let mut expected = submission.expected.iter();
             let declares_more = expected.any(|finding| !earlier.expected.contains(finding));
             let has_failed = matches!(earlier.status, TeamPublicationStatus::Failed { .. });
             if !(submission.is_retry || (has_failed && declares_more)) {
-                return Err(CommandError::FailedTeamContent(earlier.describe()));
+                return Err(CommandError::BarredContent(earlier.describe()));
             }
         }
         let is_suspect = barring.is_some();
@@ -106,7 +104,7 @@ impl ApplyTransaction<'_> {
         id: u64,
         by: &str,
     ) -> Result<CommandOutput, CommandError> {
-        let mut publication = TeamPublication::clone(self.state.team_publication(fleet, id)?);
+        let mut publication = self.state.team_publication(fleet, id)?;
         if publication.status != TeamPublicationStatus::AwaitingApproval {
             let status = publication.describe();
             return Err(CommandError::TeamState(format!(
@@ -137,7 +135,7 @@ impl ApplyTransaction<'_> {
         id: u64,
         by: &str,
     ) -> Result<CommandOutput, CommandError> {
-        let publication = TeamPublication::clone(self.state.team_publication(fleet, id)?);
+        let publication = self.state.team_publication(fleet, id)?;
         if !publication.status.is_pending() {
             let status = publication.describe();
             return Err(CommandError::TeamState(format!(
@@ -163,7 +161,7 @@ impl ApplyTransaction<'_> {
     ) -> Result<CommandOutput, CommandError> {
         let team = &rollback.team;
         self.state.require_team(fleet, team)?;
-        let reverted = self.state.serving_publication(fleet, team).cloned();
+        let reverted = self.state.serving_publication(fleet, team);
         let interrupted = self.state.resumable_rollout(fleet);
         let version = &rollback.version;
         let number = self.publish_composed(version, |this, publication| {
@@ -184,7 +182,7 @@ impl ApplyTransaction<'_> {
         self.supersede_publications(fleet, &publication, TeamPublicationStatus::is_pending);
         if let Some(reverted) = reverted {
             let status = TeamPublicationStatus::Reverted { version: number };
-            self.set_publication_status(fleet, TeamPublication::clone(&reverted), status);
+            self.set_publication_status(fleet, reverted, status);
         }
         self.set_publication_status(fleet, publication, TeamPublicationStatus::Served);
         self.prune_publications(fleet, team);
@@ -229,7 +227,7 @@ impl ApplyTransaction<'_> {
     ) {
         let own = self.state.publications_of(fleet, &newer.team);
         let replaced = own.filter(|older| older.id < newer.id && is_replaced(&older.status));
-        for older in Vec::from_iter(replaced.map(|older| TeamPublication::clone(older))) {
+        for older in Vec::from_iter(replaced) {
             let status = TeamPublicationStatus::Superseded { by: newer.id };
             self.set_publication_status(fleet, older, status);
         }
@@ -254,15 +252,11 @@ impl ApplyTransaction<'_> {
         publication.status_since_ms = self.now;
         let event = self.emit(kind, publication.describe());
         event.team(fleet, &publication.team).version = publication.version;
-        self.store_publication(fleet, publication);
-    }
-
-    pub(super) fn store_publication(&mut self, fleet: &FleetName, publication: TeamPublication) {
-        let id = publication.id;
-        self.mark_changed(RecordKey::TeamPublication(fleet.clone(), id));
-        self.state
-            .team_publications
-            .insert((fleet.clone(), id), Arc::new(publication));
+        self.state.changes.insert(
+            fleet,
+            ChangeId::Team(publication.id),
+            crate::Change::from(publication),
+        );
     }
 
     fn prune_publications(&mut self, fleet: &FleetName, team: &str) {
@@ -276,7 +270,7 @@ impl ApplyTransaction<'_> {
             });
         let oldest = ended.skip(MAX_PUBLICATIONS_PER_TEAM);
         for id in Vec::from_iter(oldest.map(|publication| publication.id)) {
-            self.remove_publication(fleet, id);
+            self.state.changes.remove(fleet, &ChangeId::Team(id));
         }
     }
 }

@@ -1,8 +1,5 @@
 //! Handlers for a fleet's teams and their grants.
 
-pub mod publish;
-pub mod queue;
-
 use std::sync::Arc;
 
 use axum::{
@@ -14,7 +11,7 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    ClusterState, Command, FleetName, ResourceKey, Team, TeamCommand, WatchTopic,
+    ClusterState, Command, FleetName, Owner, ResourceKey, Team, TeamCommand, WatchTopic,
 };
 use krakend_redact::{placeholder, redact_json};
 use krakend_teams::{is_team_name, normalize_team};
@@ -39,15 +36,15 @@ use crate::{
     publishing::{ComposeError, FleetComposer, endpoints_base, require_fleet},
 };
 
-const TOPICS: [WatchTopic; 2] = [WatchTopic::Fleets, WatchTopic::Versions];
+pub const TOPICS: [WatchTopic; 2] = [WatchTopic::Fleets, WatchTopic::Versions];
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
 pub struct TeamPath {
     #[param(example = "default", pattern = "^[a-z][a-z0-9-]{0,62}$")]
-    fleet: String,
+    pub fleet: String,
     #[param(example = "orders", pattern = "^[a-z0-9][a-z0-9-]{0,62}$")]
-    team: String,
+    pub team: String,
 }
 
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -126,13 +123,14 @@ pub fn to_api_grant(team: &Team) -> api::TeamGrant {
 }
 
 fn to_api_team(state: &ClusterState, fleet: &FleetName, name: &str, team: &Team) -> api::Team {
+    let owner = Owner::Team(name.into());
     api::Team {
         name: name.into(),
         grant: to_api_grant(team),
         serving_publication: state
-            .serving_publication(fleet, name)
-            .map(|publication| publication.id),
-        roll_back_to: state.team_rollback_target(fleet, name),
+            .serving_change(fleet, &owner)
+            .map(|change| change.id.number()),
+        roll_back_to: state.previous_part(fleet, &owner),
     }
 }
 
@@ -306,14 +304,14 @@ fn to_api_endpoints(
         Some(number) => (composer.endpoints_in(number, team)?, None),
         None => (
             composer.newest_endpoints(team)?,
-            state.pending_publication(fleet, team),
+            state.pending_change(fleet, &Owner::Team(team.into())),
         ),
     };
     let violations = composer.violations(team, &endpoints, &serving)?;
     Ok(api::TeamEndpoints {
         document: endpoints.to_document(),
         base: endpoints_base(&endpoints)?,
-        pending: pending.map(|publication| publication.id),
+        pending: pending.map(|change| change.id.number()),
         violations: violations
             .into_iter()
             .map(|violation| violation.message)

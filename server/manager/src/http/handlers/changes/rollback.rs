@@ -1,4 +1,4 @@
-//! The handler that publishes an old version's content again.
+//! Handlers that return a whole fleet to an old version, or undo one owner's last change.
 
 use std::sync::Arc;
 
@@ -9,17 +9,24 @@ use axum::{
     response::Response,
 };
 use krakend_api as api;
-use krakend_domain::{ChangeKind, ChangeRequest, Digest};
+use krakend_domain::{ChangeEffect, ChangeId, ChangeKind, ChangeRequest, Digest, FleetName, Owner};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use super::{
-    configuration::{self, HttpPublishContext, parse_fleet_name},
-    tokens::parse_json,
-};
+use super::{created, find_change, parse_change_id, state_after};
 use crate::{
-    http::{ApiContext, auth::caller::ApiCaller, openapi::common, problem::ApiError},
-    publishing,
+    http::{
+        ApiContext,
+        auth::caller::ApiCaller,
+        handlers::{
+            configuration::{self, HttpPublishContext, parse_fleet_name, to_api_report},
+            tokens::parse_json,
+        },
+        openapi::common,
+        problem::ApiError,
+    },
+    propose::CommittedWrite,
+    publishing::{self, Receipt},
 };
 
 /// Query parameters for rolling back.
@@ -92,4 +99,72 @@ fn expected_parent(
     } else {
         Ok(Some(body))
     }
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct UndoQuery {
+    /// Description of the rollback
+    #[serde(default)]
+    #[param(max_length = 500)]
+    message: String,
+    /// The serving change to undo, if that is not the owner's last
+    #[param(pattern = "^p?[0-9]{1,18}$")]
+    change: Option<String>,
+}
+
+/// Undo the platform's last change at once
+///
+/// The teams' endpoints stay. If the change is pending, it ends. Needs feature level 14.
+#[utoipa::path(
+    post,
+    path = "/v1/fleets/{fleet}/platform/rollback",
+    operation_id = "roll_back_platform",
+    params(common::Fleet, UndoQuery, common::Write),
+    responses((status = 201, body = api::Undone), (status = 410), (status = 500)),
+)]
+pub async fn undo_platform(
+    State(api): State<Arc<ApiContext>>,
+    caller: ApiCaller,
+    Path(fleet): Path<String>,
+    Query(query): Query<UndoQuery>,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&fleet)?;
+    let receipt = undo(&api, &caller, &headers, &fleet, &Owner::Platform, query).await?;
+    let state = state_after(&api, &headers, receipt.write.as_ref()).await?;
+    let warnings = to_api_report(&receipt.warnings);
+    let body = api::Undone {
+        change: find_change(
+            &state,
+            &fleet,
+            receipt.change.change.unwrap_or(ChangeId::Platform(0)),
+        )?,
+        version: receipt.change.version.map_or(0, |(number, _)| number),
+        was_pending: receipt.change.effect == ChangeEffect::Withdrawn,
+        warnings: warnings.findings,
+        summary: warnings.summary,
+    };
+    Ok(created(receipt.write, body))
+}
+
+pub(super) async fn undo(
+    api: &ApiContext,
+    caller: &ApiCaller,
+    headers: &HeaderMap,
+    fleet: &FleetName,
+    owner: &Owner,
+    UndoQuery { message, change }: UndoQuery,
+) -> Result<Receipt<CommittedWrite>, ApiError> {
+    caller.require_team(fleet, owner.team())?;
+    configuration::check_message_length(&message)?;
+    let named = change.as_deref().map(parse_change_id).transpose()?;
+    let request = ChangeRequest {
+        message,
+        ..ChangeRequest::new(ChangeKind::Undo(owner.clone(), named), &caller.name)
+    };
+    let mut fingerprint = vec![caller.origin.request.as_bytes(), request.message.as_bytes()];
+    fingerprint.extend(change.as_deref().map(str::as_bytes));
+    let context = HttpPublishContext::new(api, caller, headers).with_writer(&fingerprint);
+    Ok(publishing::undo(&context, fleet, &request, caller.is_team_member()).await?)
 }

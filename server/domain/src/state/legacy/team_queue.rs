@@ -1,22 +1,20 @@
 //! Plans a fleet's merge queue: which publications roll out next, and which one a failure is due to.
 //!
 //! `apply` derives each publication's status from the rollouts. The leader only does what needs a
-//! document or a clock, which [`ClusterState::next_queue_step`] asks of it.
+//! document or a clock, which `next_legacy_step` asks of it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{TeamPublication, TeamPublicationStatus};
+use super::publication::{TeamPublication, TeamPublicationStatus};
+use crate::change::BatchProgress;
 use crate::{
-    ClusterState, CommandError, FailureAction, FindingSubject, FleetName, Millis, NodeState,
-    Rollout, RolloutChange, RolloutOptions, RolloutPhase, RolloutPolicy, RolloutReason,
-    VersionStatus, backend_key,
+    ClusterState, FailureAction, FindingSubject, FleetName, Millis, NodeState, QueueBlocker,
+    QueueStep, Rollout, RolloutChange, RolloutOptions, RolloutPolicy, RolloutReason,
+    STALL_TIMEOUT_MS, VersionStatus, backend_key,
 };
-
-/// A batch fails if it makes no progress for this long beyond one verification window.
-pub const STALL_TIMEOUT_MS: u64 = 30 * 60_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TeamQueue {
@@ -38,63 +36,19 @@ pub(crate) struct ActiveBatch {
     pub progress_ms: Millis,
 }
 
-/// The parts of a rollout that change when it gets further.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct BatchProgress {
-    phase: RolloutPhase,
-    switched: u64,
-    is_paused_by_hand: bool,
-}
-
-impl BatchProgress {
-    pub fn of(rollout: &Rollout) -> Self {
-        let switched = rollout.members().filter(|member| member.ordered.is_some());
-        Self {
-            phase: rollout.phase,
-            switched: switched.count() as u64,
-            is_paused_by_hand: matches!(rollout.reason, Some(RolloutReason::Paused { .. })),
-        }
-    }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum QueueStep {
-    /// Compose a version from these publications, and start or reject their batch.
-    Compose(Vec<Arc<TeamPublication>>),
-    Expire {
-        rollout: u64,
-    },
-    /// Compose this version again, with the teams' rollbacks since.
-    Resume {
-        version: u64,
-    },
-}
-
-/// The reason why a fleet starts no batch.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum QueueBlocker {
-    #[error("the rollout of {subject} has not ended")]
-    Rollout { subject: String },
-    #[error("the rollout of {subject} has stopped: {reason}")]
-    Stopped { subject: String, reason: String },
-    #[error("no node has confirmed v{0} yet")]
-    Unconfirmed(u64),
-    #[error("{by} froze the fleet")]
-    Frozen { by: String },
-    #[error(transparent)]
-    Canary(CommandError),
-}
-
 impl ClusterState {
-    pub fn next_queue_step(&self, fleet: &FleetName, now: Millis) -> Option<QueueStep> {
-        if let Some(rollout) = self.stalled_batch(fleet, now) {
+    pub(crate) fn next_legacy_step(&self, fleet: &FleetName, now: Millis) -> Option<QueueStep> {
+        if let Some(rollout) = self.stalled_legacy_batch(fleet, now) {
             return Some(QueueStep::Expire { rollout });
         }
         let step = match self.interrupted_rollout(fleet) {
             Some(rollout) => QueueStep::Resume {
                 version: rollout.version,
             },
-            None => QueueStep::Compose(self.queued_batches(fleet).into_iter().next()?),
+            None => {
+                let members = self.legacy_batches(fleet).into_iter().next()?.into_iter();
+                QueueStep::Compose(members.map(|member| Arc::new(member.into())).collect())
+            }
         };
         if self.queue_blocker(fleet).is_some() {
             return None;
@@ -115,7 +69,7 @@ impl ClusterState {
 
     /// The rollout that begins again before the next batch. A later version of the platform takes its place.
     pub(crate) fn interrupted_rollout(&self, fleet: &FleetName) -> Option<&Arc<Rollout>> {
-        let rollout = self.rollout(fleet, self.team_queues.get(fleet)?.interrupted?)?;
+        let rollout = self.rollout(fleet, self.legacy.team_queues.get(fleet)?.interrupted?)?;
         let mut later = rollout.version + 1..=self.fleet(fleet)?.newest;
         let is_due = self.version(fleet, rollout.version)?.has_document()
             && later.all(|number| self.is_team_version(fleet, number));
@@ -124,9 +78,9 @@ impl ClusterState {
 
     /// The queued publications, in the batches and the order in which they will roll out. A freeze
     /// leaves out those of pipelines.
-    pub fn queued_batches(&self, fleet: &FleetName) -> Vec<Vec<Arc<TeamPublication>>> {
+    fn legacy_batches(&self, fleet: &FleetName) -> Vec<Vec<TeamPublication>> {
         let is_frozen = self.freeze(fleet).is_some();
-        let mut batches: Vec<Vec<Arc<TeamPublication>>> = Vec::new();
+        let mut batches: Vec<Vec<TeamPublication>> = Vec::new();
         for publication in self.team_publications(fleet) {
             if publication.status != TeamPublicationStatus::Queued
                 || (is_frozen && !publication.attended)
@@ -137,14 +91,14 @@ impl ClusterState {
                 .iter_mut()
                 .find(|batch| batch[0].group == publication.group)
             {
-                Some(batch) => batch.push(publication.clone()),
-                None => batches.push(vec![publication.clone()]),
+                Some(batch) => batch.push(publication),
+                None => batches.push(vec![publication]),
             }
         }
         batches
     }
 
-    pub fn queue_blocker(&self, fleet: &FleetName) -> Option<QueueBlocker> {
+    pub(crate) fn queue_blocker(&self, fleet: &FleetName) -> Option<QueueBlocker> {
         if let Some(rollout) = self.latest_rollout(fleet)
             && !rollout.is_finished()
         {
@@ -166,7 +120,7 @@ impl ClusterState {
             return Some(QueueBlocker::Unconfirmed(serving));
         }
         if let Some(freeze) = self.freeze(fleet)
-            && self.queued_batches(fleet).is_empty()
+            && self.legacy_batches(fleet).is_empty()
         {
             let by = freeze.by.clone();
             return Some(QueueBlocker::Frozen { by });
@@ -176,8 +130,8 @@ impl ClusterState {
     }
 
     /// The rollout of the fleet's batch, if that has missed its deadline. An operator's pause has none.
-    pub(crate) fn stalled_batch(&self, fleet: &FleetName, now: Millis) -> Option<u64> {
-        let batch = self.team_queues.get(fleet)?.batch.as_ref()?;
+    pub(crate) fn stalled_legacy_batch(&self, fleet: &FleetName, now: Millis) -> Option<u64> {
+        let batch = self.legacy.team_queues.get(fleet)?.batch.as_ref()?;
         let window_ms = self.rollout(fleet, batch.rollout)?.rules.verify_ms;
         if batch.progress.is_paused_by_hand
             || now < batch.progress_ms + window_ms + STALL_TIMEOUT_MS

@@ -1,4 +1,4 @@
-//! The leader works through the teams' queues: it composes and admits each batch, and ends one that has
+//! The leader works through the fleets' queues of changes: it composes and admits each batch, and ends one that has
 //! stalled. It keeps no state, so the next leader goes on where this one stopped.
 
 use std::{
@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use krakend_domain::{ClusterState, Command, FleetName, Millis, WatchTopic};
+use krakend_domain::{ClusterState, Command, FleetName, Millis, Submitter, WatchTopic};
 use krakend_gateway::KrakendCheckResult;
 use krakend_raft::ProposeError;
 use uuid::Uuid;
@@ -25,25 +25,21 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// Runs until the manager stops.
-pub async fn drive_team_queues(context: Arc<NodeServiceContext>) -> anyhow::Result<()> {
+pub async fn drive_change_queues(context: Arc<NodeServiceContext>) -> anyhow::Result<()> {
     let me = context.group.identity().manager_id;
     let mut fleets = context.watch.receiver(WatchTopic::Fleets);
     loop {
         let view = context.group.stale();
         let is_leader = view.leader == Some(me);
         let mut has_failed = false;
-        let shared = view
-            .state
-            .fleets()
-            .filter(|fleet| is_leader && view.state.has_teams(&fleet.name));
-        for fleet in shared {
+        for fleet in view.state.fleets().filter(|_| is_leader) {
             let now = clock::group_time_ms(&view.state);
             let Some(step) = view.state.next_queue_step(&fleet.name, now) else {
                 continue;
             };
             let composer = FleetComposer::new(&view.state, &fleet.name);
             if let Err(error) = advance_queue(&LeaderContext(&context), &composer, step).await {
-                tracing::info!("the teams' queue of fleet {} waits: {error:#}", fleet.name);
+                tracing::info!("the queue of fleet {} waits: {error:#}", fleet.name);
                 has_failed = true;
             }
         }
@@ -98,6 +94,10 @@ impl AdmissionContext for LeaderContext<'_> {
 
     fn now_ms(&self) -> Millis {
         clock::now_ms()
+    }
+
+    fn submitter(&self, _: &ClusterState, _: &FleetName) -> Submitter {
+        Submitter::default()
     }
 }
 

@@ -1,14 +1,13 @@
 //! Rolls out batches of teams' publications, and derives each publication's status from the fleet's
 //! rollouts and its serving version.
 
-use std::collections::BTreeSet;
-
-use super::ApplyTransaction;
-use crate::team::{ActiveBatch, BatchProgress, TeamQueue, culprit};
+use super::publication::{TeamPublication, TeamPublicationStatus};
+use super::team_queue::{ActiveBatch, TeamQueue, culprit};
+use crate::change::BatchProgress;
+use crate::state::ApplyTransaction;
 use crate::{
     CommandError, CommandOutput, ComposedVersion, FindingSubject, FleetName, RecordKey, Rollout,
-    RolloutPhase, RolloutReason, STALL_TIMEOUT_MS, TeamPublication, TeamPublicationStatus,
-    VersionPublication, format_duration,
+    RolloutPhase, RolloutReason, STALL_TIMEOUT_MS, VersionPublication, format_duration,
 };
 
 /// A node's refusal can be long, and each member of a batch stores it.
@@ -34,7 +33,7 @@ impl ApplyTransaction<'_> {
         let serving = self.state.version(fleet, self.state.serving_version(fleet));
         let is_served = serving.is_some_and(|served| served.digest == version.publication.digest);
         let expected = members.iter().flat_map(|member| &member.expected);
-        self.judge_options.expected = expected.cloned().collect();
+        self.legacy.judge.expected = expected.cloned().collect();
         let number = self.publish_composed(version, |this, publication| {
             if is_served {
                 this.publish_at_once(publication, &TeamQueue::options(), false)
@@ -69,7 +68,7 @@ impl ApplyTransaction<'_> {
         if let Some(review) = self.state.review(&interrupted).cloned()
             && let Some(resumed) = self.state.rollout_of(fleet, number).cloned()
         {
-            self.store_review(&resumed, review);
+            self.store_review(fleet, resumed.id, review);
         }
         self.team_queue_mut(fleet).interrupted = None;
         Ok(CommandOutput::Done)
@@ -118,7 +117,7 @@ impl ApplyTransaction<'_> {
         fleet: &FleetName,
         rollout: u64,
     ) -> Result<CommandOutput, CommandError> {
-        let stalled = self.state.stalled_batch(fleet, self.now);
+        let stalled = self.state.stalled_legacy_batch(fleet, self.now);
         let stalled = stalled.filter(|stalled| *stalled == rollout);
         let Some(rollout) = stalled.and_then(|id| self.state.rollout(fleet, id)) else {
             return Err(CommandError::TeamState("the batch is not stalled".into()));
@@ -151,7 +150,7 @@ impl ApplyTransaction<'_> {
             if member.status != TeamPublicationStatus::Queued {
                 return Err(CommandError::TeamState(member.describe()));
             }
-            members.push(TeamPublication::clone(member));
+            members.push(member);
         }
         Ok(members)
     }
@@ -159,9 +158,7 @@ impl ApplyTransaction<'_> {
     pub(super) fn batch_members(&self, fleet: &FleetName) -> Vec<TeamPublication> {
         let all = self.state.team_publications(fleet);
         let members = all.filter(|member| member.status == TeamPublicationStatus::RollingOut);
-        members
-            .map(|member| TeamPublication::clone(member))
-            .collect()
+        members.collect()
     }
 
     /// Rolls the batch's nodes back. The caller has decided what becomes of its members.
@@ -228,7 +225,11 @@ impl ApplyTransaction<'_> {
 
     pub(super) fn team_queue_mut(&mut self, fleet: &FleetName) -> &mut TeamQueue {
         self.mark_changed(RecordKey::TeamQueue(fleet.clone()));
-        self.state.team_queues.entry(fleet.clone()).or_default()
+        self.state
+            .legacy
+            .team_queues
+            .entry(fleet.clone())
+            .or_default()
     }
 
     fn record_progress(&mut self, rollout: &Rollout) {
@@ -240,27 +241,16 @@ impl ApplyTransaction<'_> {
         self.team_queue_mut(&rollout.fleet).batch = Some(batch);
     }
 
-    /// Runs at the end of each entry, so that no command can change what a fleet serves without
-    /// telling its teams.
-    pub(super) fn settle_team_publications(&mut self) {
-        if self.state.team_queues.is_empty() {
-            return;
-        }
-        let fleets = self.changed_keys().iter().filter_map(|key| match key {
-            RecordKey::Fleet(fleet) | RecordKey::Orders(fleet) | RecordKey::Rollout(fleet, _) => {
-                Some(fleet.clone())
-            }
-            _ => None,
-        });
-        for fleet in BTreeSet::from_iter(fleets) {
-            self.follow_serving_version(&fleet);
-            self.follow_batch(&fleet);
+    pub(in crate::state) fn settle_team_publications(&mut self, fleet: &FleetName) {
+        if self.state.legacy.team_queues.contains_key(fleet) {
+            self.follow_serving_version(fleet);
+            self.follow_batch(fleet);
         }
     }
 
     fn follow_serving_version(&mut self, fleet: &FleetName) {
         let version = self.state.serving_version(fleet);
-        let serving = self.state.serving_teams(fleet).cloned().unwrap_or_default();
+        let serving = self.state.teams_in(fleet, version);
         let mut changes = Vec::new();
         for publication in self.state.team_publications(fleet) {
             let serving_id = serving.get(&publication.team).copied().unwrap_or_default();
@@ -272,7 +262,7 @@ impl ApplyTransaction<'_> {
             } else {
                 continue;
             };
-            changes.push((TeamPublication::clone(publication), status));
+            changes.push((publication, status));
         }
         for (publication, status) in changes {
             self.set_publication_status(fleet, publication, status);
@@ -280,7 +270,7 @@ impl ApplyTransaction<'_> {
     }
 
     fn follow_batch(&mut self, fleet: &FleetName) {
-        let queue = self.state.team_queues.get(fleet);
+        let queue = self.state.legacy.team_queues.get(fleet);
         let Some(batch) = queue.and_then(|queue| queue.batch.clone()) else {
             return;
         };

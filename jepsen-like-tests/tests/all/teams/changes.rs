@@ -1,0 +1,210 @@
+//! One life cycle for the changes of every owner: review, undo, the urgent lane, and failures.
+
+use anyhow::{Result, ensure};
+use jepsen_like_tests::managers::write_private;
+use jepsen_like_tests::wait::{PollResult, until};
+
+use jepsen_like_tests::{backend::SampleBackend, ports};
+use serde_json::{Value, json};
+
+use super::{TestTeam, assert_contains, assert_statuses, endpoint, start_fleet};
+use crate::group::TIMEOUT;
+use crate::test_fleet::{NODES, TestFleet};
+
+/// The flag that acts as another operator.
+async fn colleague(fleet: &TestFleet) -> Result<String> {
+    let file = fleet.group.dir.path().join("colleague");
+    write_private(
+        &file,
+        &fleet
+            .group
+            .create_token(json!({"role": "operator"}))
+            .await?,
+    )?;
+    Ok(format!("--token-file {}", file.display()))
+}
+
+fn with_status(fleet: &TestFleet) -> Value {
+    let mut document = fleet.document("with status");
+    document["endpoints"][2] = endpoint("/status", "/users/1");
+    document
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_review_shows_all_blocks_nobody_and_tells_the_author_why_it_was_rejected() -> Result<()> {
+    let fleet = start_fleet(1).await?;
+    let orders = TestTeam::add(&fleet, "orders").await?;
+    let reviewer = colleague(&fleet).await?;
+    assert_statuses(&fleet, &[("/large/1", 200)]).await?;
+    fleet.run("fleets policy --canary 1 --verify 0s", 0).await?;
+    fleet.run("fleets enforce --second-person", 0).await?;
+    let platform = with_status(&fleet);
+    let flags = "--commit 9fceb02d0ae5 --expect removed:/large/{id}";
+    assert_contains(
+        &fleet.publish(&platform, flags, 0).await?,
+        &["queue show p2"],
+    );
+
+    let expected = [
+        "9fceb02d0ae5",
+        "removed:/large/{id}",
+        "+ endpoint GET /status (OPEN: no access check)",
+    ];
+    assert_contains(&fleet.run("queue show p2", 0).await?, &expected);
+    until(
+        "the review counts the removed endpoint's requests",
+        TIMEOUT,
+        || async {
+            let review = fleet.get("/v1/fleets/default/changes/p2/review").await?;
+            Ok(PollResult::ready_if(
+                review["removed"][0]["requests"] == NODES,
+                &review["removed"],
+            ))
+        },
+    )
+    .await?;
+    until("the reviewers have an incident", TIMEOUT, || async {
+        let list = fleet.get("/v1/incidents").await?;
+        let mut incidents = list["incidents"].as_array().into_iter().flatten();
+        Ok(PollResult::ready_if(
+            incidents.any(|incident| incident["remedies"][0]["change"] == "p2"),
+            &list,
+        ))
+    })
+    .await?;
+    ensure!(
+        !fleet.get("/v1/status").await?["alarms"]
+            .to_string()
+            .contains("approval")
+    );
+
+    orders
+        .publish(&fleet, &[endpoint("/orders/a", "/orders/1")], "", 0)
+        .await?;
+    fleet.run("queue approve 1", 0).await?;
+    fleet.run("queue wait 1", 0).await?;
+    assert_contains(&fleet.run("queue approve p2", 1).await?, &["enforced"]);
+    fleet
+        .run(
+            &format!("queue reject p2 --reason unprotected {reviewer}"),
+            0,
+        )
+        .await?;
+    assert_contains(
+        &fleet.run("queue wait p2", 3).await?,
+        &["rejected by operator: unprotected"],
+    );
+    assert_contains(
+        &fleet.publish(&platform, "", 1).await?,
+        &["unprotected", "--retry"],
+    );
+
+    fleet.publish(&platform, "--retry", 0).await?;
+    fleet
+        .run(&format!("queue approve p3 {reviewer}"), 0)
+        .await?;
+    fleet.run("queue wait p3", 0).await?;
+    assert_statuses(&fleet, &[("/status", 200), ("/orders/a", 200)]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_owner_undoes_its_own_last_change_and_only_an_operator_hastens_a_team_s() -> Result<()>
+{
+    let fleet = start_fleet(1).await?;
+    let orders = TestTeam::add(&fleet, "orders").await?;
+    fleet.publish(&with_status(&fleet), "--wait", 0).await?;
+    let first = endpoint("/orders/a", "/orders/1");
+    orders
+        .publish(&fleet, std::slice::from_ref(&first), "--wait", 0)
+        .await?;
+    fleet.run("fleets policy --canary 1 --verify 1h", 0).await?;
+    let second = [first, endpoint("/orders/b", "/orders/2")];
+    orders.publish(&fleet, &second, "", 0).await?;
+    fleet.wait_for_phase("verifying").await?;
+
+    let undo = format!("config rollback --wait {}", orders.flags());
+    assert_contains(
+        &fleet.run(&undo, 0).await?,
+        &["change 2 of team orders was taken back"],
+    );
+    assert_contains(
+        &fleet.run(&undo, 1).await?,
+        &["nothing to roll back", "--change 1"],
+    );
+    assert_statuses(&fleet, &[("/orders/a", 200), ("/orders/b", 404)]).await?;
+    let as_team = format!(
+        "config rollback --platform --token-file {}/token",
+        orders.dir.display()
+    );
+    assert_contains(
+        &fleet.run(&as_team, 1).await?,
+        &["acts only for team orders"],
+    );
+    fleet.run("config rollback --platform --wait", 0).await?;
+    assert_statuses(&fleet, &[("/status", 404), ("/orders/a", 200)]).await?;
+
+    let urgent = "--now --reason outage --wait";
+    assert_contains(
+        &orders.publish(&fleet, &second, urgent, 1).await?,
+        &["ask an operator"],
+    );
+    fleet
+        .run(
+            &format!(
+                "config publish {} --team orders {urgent}",
+                orders.dir.display()
+            ),
+            0,
+        )
+        .await?;
+    assert_statuses(&fleet, &[("/orders/b", 200)]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_secret_and_a_failing_spec_fail_only_their_team() -> Result<()> {
+    let secrets = tempfile::tempdir()?;
+    let secret = secrets.path().join("ORDERS_PATH");
+    write_private(&secret, "a-long-secret-value")?;
+    let settings = format!(
+        "gateway: embedded\nsecrets_dir: {}",
+        secrets.path().display()
+    );
+    let mut fleet = TestFleet::start_with_each_settings(1, |_| settings.clone()).await?;
+    fleet.group.wait_for_newest_level().await?;
+    let orders = TestTeam::add(&fleet, "orders").await?;
+    let billing = TestTeam::add(&fleet, "billing").await?;
+    fleet
+        .run("teams set orders --secret ORDERS_PATH", 0)
+        .await?;
+    let with_secret = |path| [endpoint(path, "/orders/1?key=${secret:ORDERS_PATH}")];
+    orders
+        .publish(&fleet, &with_secret("/orders/a"), "--wait", 0)
+        .await?;
+    std::fs::remove_file(&secret)?;
+
+    billing
+        .publish(&fleet, &[endpoint("/billing/a", "/users/1")], "--wait", 0)
+        .await?;
+    fleet
+        .run("config rollback --team billing --wait", 0)
+        .await?;
+    assert_statuses(&fleet, &[("/orders/a", 200), ("/billing/a", 404)]).await?;
+    assert_contains(
+        &orders
+            .publish(&fleet, &with_secret("/orders/b"), "--wait", 3)
+            .await?,
+        &["ORDERS_PATH"],
+    );
+
+    write_private(&secret, "a-long-secret-value")?;
+    std::fs::create_dir(billing.dir.join("specs"))?;
+    let spec = json!({"in": {"url": "/billing/b"}, "out": {"status_code": 200}});
+    std::fs::write(billing.dir.join("specs/b.json"), spec.to_string())?;
+    billing
+        .publish(&fleet, &[endpoint("/billing/b", "/users/1")], "--wait", 0)
+        .await?;
+    // The backend that the spec calls stops.
+    fleet.backend = SampleBackend::start(ports::reserve_many(1)?[0]).await?;
+    fleet.run("nodes restart --fleet default --wait", 0).await?;
+    Ok(())
+}

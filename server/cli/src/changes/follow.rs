@@ -1,0 +1,108 @@
+//! Waits for a change's outcome.
+
+use std::time::{Duration, Instant};
+
+use krakend_api::PublicationStatus;
+use krakend_log::print_stderr;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use super::ChangeId;
+use crate::{
+    client::ApiClient,
+    follow::{POLL_INTERVAL, is_permanent},
+    hint::fleet_flag,
+    output::{EXIT_REFUSED, EXIT_SUPERSEDED, EXIT_TIMEOUT, ExitCodeError, OutputFormat},
+    rollout::WaitDeadline,
+};
+
+/// A wait outlasts a failover, but not managers that stay away.
+const MAX_OUTAGE: Duration = Duration::from_secs(300);
+
+/// What the API's `Change` and `Publication` have in common.
+#[derive(Serialize, Deserialize)]
+pub struct ChangeProgress {
+    #[serde(flatten)]
+    others: Map<String, Value>,
+    pub status: PublicationStatus,
+    pub description: String,
+    position: Option<u32>,
+    waits_for: Option<String>,
+}
+
+pub fn status_line(description: &str, position: Option<u32>, waits_for: Option<&str>) -> String {
+    let mut line = description.to_owned();
+    if let Some(position) = position {
+        line.push_str(&format!("; position {position}"));
+    }
+    if let Some(blocker) = waits_for {
+        line.push_str(&format!(", and {blocker}"));
+    }
+    line
+}
+
+impl ChangeProgress {
+    pub async fn fetch(client: &ApiClient, fleet: &str, id: ChangeId) -> anyhow::Result<Self> {
+        client.get(&id.released_path(fleet, "")).await
+    }
+
+    pub fn status_line(&self) -> String {
+        status_line(&self.description, self.position, self.waits_for.as_deref())
+    }
+
+    /// Fails with the exit code for a change that does not serve.
+    pub fn verdict(&self, fleet: &str, id: ChangeId) -> anyhow::Result<()> {
+        use PublicationStatus::{
+            AwaitingApproval, Cancelled, Failed, Queued, Reverted, RollingOut, Served, Superseded,
+        };
+        let mut message = self.status_line();
+        let code = match self.status {
+            Served => return Ok(()),
+            Failed | Cancelled | Reverted => EXIT_REFUSED,
+            Superseded => EXIT_SUPERSEDED,
+            AwaitingApproval | Queued | RollingOut => {
+                let fleet = fleet_flag(fleet);
+                message =
+                    format!("the wait timed out, and {message}: see `queue wait {id}{fleet}`");
+                EXIT_TIMEOUT
+            }
+        };
+        Err(ExitCodeError::with_code(code, message))
+    }
+}
+
+/// Polls until the change has an outcome or the deadline expires, and prints each status that differs from `last_line`.
+pub async fn follow(
+    client: &ApiClient,
+    fleet: &str,
+    id: ChangeId,
+    mut last_line: String,
+    deadline: WaitDeadline,
+    output: OutputFormat,
+) -> anyhow::Result<ChangeProgress> {
+    let mut last_response = Instant::now();
+    loop {
+        let line = match ChangeProgress::fetch(client, fleet, id).await {
+            Ok(change) if !change.status.is_pending() || deadline.has_expired() => {
+                return Ok(change);
+            }
+            Ok(change) => {
+                last_response = Instant::now();
+                change.status_line()
+            }
+            Err(error)
+                if is_permanent(&error)
+                    || deadline.has_expired()
+                    || last_response.elapsed() > MAX_OUTAGE =>
+            {
+                return Err(error.context(format!("the outcome of change {id} is unknown")));
+            }
+            Err(_) => "no manager responds; the change stays in the queue".into(),
+        };
+        if output == OutputFormat::Table && line != last_line {
+            print_stderr!("{line}");
+        }
+        last_line = line;
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}

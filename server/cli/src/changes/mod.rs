@@ -1,0 +1,253 @@
+//! `queue …`: the changes of a fleet, whoever owns them.
+
+pub mod follow;
+mod review;
+pub mod undo;
+
+use std::{fmt, str::FromStr};
+
+use krakend_api as api;
+use krakend_settings::parse_duration;
+use serde_json::{Value, json};
+
+use crate::{
+    api_path::{fleet_path, with_query},
+    client::{ApiClient, ApiRequest},
+    hint::fleet_flag,
+    output::OutputFormat,
+    response_error::ApiResponseError,
+    rollout::WaitDeadline,
+    tables::{or_dash, table, variant_name},
+    watch::WatchArgs,
+};
+use follow::ChangeProgress;
+
+#[derive(clap::Args)]
+pub struct QueueArgs {
+    #[command(subcommand)]
+    command: Option<QueueCommand>,
+    /// Fleet to use
+    #[arg(long, default_value = "default", global = true)]
+    fleet: String,
+    /// Also list the changes that have an outcome
+    #[arg(long)]
+    all: bool,
+    /// Only list this team's changes
+    #[arg(long)]
+    team: Option<String>,
+    #[command(flatten)]
+    watch: WatchArgs,
+}
+
+#[derive(clap::Subcommand)]
+enum QueueCommand {
+    /// Review a change: its author, commit and whole diff, each endpoint's protection, and the traffic of what it removes
+    #[command(alias = "review")]
+    Show {
+        /// A team's change, such as 7, or the platform's, such as p7
+        id: ChangeId,
+    },
+    /// Wait for a change's outcome
+    ///
+    /// Exits with 0 when it serves, 3 if it fails or is rejected, cancelled or reverted, 4 on timeout, and 5 if its owner replaces
+    /// it or takes it back.
+    Wait {
+        /// A team's change, such as 7, or the platform's, such as p7
+        id: ChangeId,
+        /// Maximum time to wait, for example 30m [default: no limit]
+        #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+        timeout: Option<u64>,
+    },
+    /// Approve a change, which then starts or enters the queue
+    Approve {
+        /// A team's change, such as 7, or the platform's, such as p7
+        id: ChangeId,
+    },
+    /// Reject a change that awaits approval; its content then needs --retry
+    Reject {
+        /// A team's change, such as 7, or the platform's, such as p7
+        id: ChangeId,
+        /// What its author should know
+        #[arg(long, value_name = "TEXT")]
+        reason: String,
+    },
+    /// Take a change out of the queue, or out of its rollout; the other owners go on
+    Cancel {
+        /// A team's change, such as 7, or the platform's, such as p7
+        id: ChangeId,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChangeId {
+    Platform(u64),
+    Team(u64),
+}
+
+impl FromStr for ChangeId {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let parsed = match text.strip_prefix(['p', 'P']) {
+            Some(number) => number.parse().map(Self::Platform),
+            None => text.parse().map(Self::Team),
+        };
+        parsed.map_err(|_| "expected an id as `queue` lists it, such as 7 or p7")
+    }
+}
+
+impl fmt::Display for ChangeId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Platform(number) => write!(f, "p{number}"),
+            Self::Team(number) => write!(f, "{number}"),
+        }
+    }
+}
+
+impl ChangeId {
+    fn path(self, fleet: &str, suffix: &str) -> String {
+        fleet_path(fleet, &format!("/changes/{self}{suffix}"))
+    }
+
+    /// A team's change also has a path that older managers know, with the JSON that scripts expect.
+    fn released_path(self, fleet: &str, suffix: &str) -> String {
+        match self {
+            Self::Platform(_) => self.path(fleet, suffix),
+            Self::Team(number) => fleet_path(fleet, &format!("/publications/{number}{suffix}")),
+        }
+    }
+}
+
+impl QueueArgs {
+    pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
+        let fleet = self.fleet.as_str();
+        let change = match &self.command {
+            None => return self.watch.show(output, || self.list(client, output)).await,
+            Some(QueueCommand::Show { id }) => {
+                return review::show(client, fleet, *id, output).await;
+            }
+            Some(QueueCommand::Wait { id, timeout }) => {
+                let deadline = WaitDeadline::from_now(*timeout);
+                let last =
+                    follow::follow(client, fleet, *id, String::new(), deadline, output).await?;
+                last.verdict(fleet, *id)?;
+                last
+            }
+            Some(QueueCommand::Approve { id }) => act(client, fleet, *id, "/approve").await?,
+            Some(QueueCommand::Cancel { id }) => act(client, fleet, *id, "/cancel").await?,
+            Some(QueueCommand::Reject { id, reason }) => {
+                let request =
+                    ApiRequest::post(id.path(fleet, "/reject"), &json!({ "reason": reason }));
+                serde_json::from_slice(&client.request(request).await?)?
+            }
+        };
+        output.print(&change, ChangeProgress::status_line)
+    }
+
+    async fn list(&self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<String> {
+        let query = [
+            ("team", self.team.clone()),
+            ("pending", (!self.all).then(|| "true".into())),
+            ("limit", Some("1000".into())),
+        ];
+        let path = |collection| with_query(&fleet_path(&self.fleet, collection), &query);
+        let changes = client.get::<api::ChangeList>(&path("/changes")).await;
+        if output == OutputFormat::Table {
+            return Ok(format_list(&changes?, &self.fleet));
+        }
+        // Scripts take every id in `publications` for a team's.
+        let mut printed: Value = client.get(&path("/publications")).await?;
+        match changes {
+            Ok(list) => printed["changes"] = json!(list.changes),
+            Err(error) if is_unknown_route(&error) => {}
+            Err(error) => return Err(error),
+        }
+        output.render(&printed, |_| String::new())
+    }
+}
+
+fn is_unknown_route(error: &anyhow::Error) -> bool {
+    let response = error.downcast_ref::<ApiResponseError>();
+    response.is_some_and(ApiResponseError::is_unknown_route)
+}
+
+pub async fn act(
+    client: &ApiClient,
+    fleet: &str,
+    id: ChangeId,
+    action: &str,
+) -> anyhow::Result<ChangeProgress> {
+    let request = ApiRequest::post(id.released_path(fleet, action), &json!({}));
+    Ok(serde_json::from_slice(&client.request(request).await?)?)
+}
+
+/// Returns `None` below feature level 14, where the managers know nothing of owners.
+pub async fn fetch_owner(
+    client: &ApiClient,
+    fleet: &str,
+    team: Option<&str>,
+) -> anyhow::Result<Option<api::Owner>> {
+    let path = with_query(
+        &fleet_path(fleet, "/owner"),
+        &[("team", team.map(Into::into))],
+    );
+    let error = match client.get(&path).await {
+        Ok(owner) => return Ok(Some(owner)),
+        Err(error) => error,
+    };
+    match error.downcast_ref::<ApiResponseError>() {
+        Some(response) if response.is_unknown_route() || response.kind() == "feature-level" => {
+            Ok(None)
+        }
+        _ => Err(error),
+    }
+}
+
+fn format_list(list: &api::ChangeList, fleet: &str) -> String {
+    if list.changes.is_empty() {
+        return format!(
+            "no changes in fleet {fleet}; `queue --all{}` includes those that have an outcome",
+            fleet_flag(fleet)
+        );
+    }
+    let mut table = table(&[
+        "id",
+        "owner",
+        "status",
+        "position",
+        "version",
+        "by",
+        "commit",
+        "submitted",
+        "message",
+    ]);
+    let mut blockers = Vec::new();
+    for change in &list.changes {
+        table.add_row([
+            change.id.clone(),
+            change.team.clone().unwrap_or_else(|| "(platform)".into()),
+            variant_name(change.status).replace('_', " "),
+            or_dash(change.position),
+            or_dash(change.version.map(|number| format!("v{number}"))),
+            change.author.clone(),
+            or_dash(change.commit.as_ref().map(|commit| format!("{commit:.8}"))),
+            change.submitted_at.clone(),
+            match change.action {
+                api::ChangeAction::Gateway | api::ChangeAction::Restart => change.summary.clone(),
+                _ => change.message.clone(),
+            },
+        ]);
+        if let Some(blocker) = change
+            .waits_for
+            .as_ref()
+            .filter(|blocker| !blockers.contains(blocker))
+        {
+            blockers.push(blocker);
+        }
+    }
+    let notes = blockers
+        .iter()
+        .map(|blocker| format!("\nthe queue waits, because {blocker}"));
+    format!("{table}{}", String::from_iter(notes))
+}

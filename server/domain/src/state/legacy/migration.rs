@@ -1,0 +1,281 @@
+//! Turns versions, rollouts and teams' publications into changes, when the feature level is raised.
+
+use std::collections::BTreeMap;
+
+use super::side_keys;
+use crate::change::{AuthorInput, ChangeCounters, OwnerRecord};
+use crate::state::{ApplyTransaction, ClusterState};
+use crate::{
+    Approval, Change, ChangeId, ChangeKind, ChangeRequest, ChangeStatus, ContentDigests, FleetName,
+    Owner, ReviewStatus, Rollout, RolloutChange, RolloutPhase, RolloutReason, Submitter,
+    VersionRecord, VersionStatus,
+};
+
+impl ApplyTransaction<'_> {
+    pub(in crate::state) fn migrate_to_changes(&mut self) {
+        // The released rules read this copy, while the state takes its new form.
+        let mut old = self.state.clone();
+        old.meta.feature_level = crate::CHANGE_LEVEL - 1;
+        for fleet in old.fleets.keys() {
+            let queue = old
+                .legacy
+                .team_queues
+                .get(fleet)
+                .cloned()
+                .unwrap_or_default();
+            let counters = ChangeCounters {
+                last_of_platform: 0,
+                last_of_teams: queue.last_id,
+                released_at: queue.released_at,
+            };
+            self.state.change_counters.insert(fleet, (), counters);
+            self.migrate_publications(&old, fleet);
+            self.migrate_versions(&old, fleet);
+            if let Some(rollout) = old.latest_rollout(fleet)
+                && rollout.change != RolloutChange::Version
+            {
+                let kind = match rollout.change {
+                    RolloutChange::Gateway(kind) => ChangeKind::Gateway(kind),
+                    _ => ChangeKind::Restart,
+                };
+                let id = self.next_change_id(fleet, &Owner::Platform);
+                let request = ChangeRequest::new(kind, &rollout.author);
+                let mut change = Change::new(id, request, Submitter::default(), rollout.started_ms);
+                self.adopt_rollout(&old, &mut change, rollout);
+                self.state.changes.insert(fleet, id, change);
+            }
+            self.migrate_inputs(&old, fleet);
+            self.prune_changes(fleet, &Owner::Platform);
+        }
+        self.state.versions.rewrite();
+        self.state.rollouts.rewrite();
+        self.state.changes.rewrite();
+        let main_keys = old.versions.keys().chain(old.rollouts.keys());
+        let replaced = main_keys
+            .flat_map(|key| side_keys(&key))
+            .chain(old.legacy.unattached.keys().cloned())
+            .chain(old.review_keys())
+            .chain(old.team_queue_keys());
+        for key in replaced {
+            self.mark_changed_unique(key);
+        }
+        self.state.legacy = Default::default();
+    }
+
+    fn migrate_publications(&mut self, old: &ClusterState, fleet: &FleetName) {
+        let Some(queue) = old.legacy.team_queues.get(fleet) else {
+            return;
+        };
+        for change in old.changes(fleet) {
+            let mut change = Change::clone(change);
+            let team = change.owner().team().unwrap_or_default().to_owned();
+            change.is_outdated = queue.adoptions.get(&team) >= Some(&change.id.number());
+            if old
+                .serving_change(fleet, change.owner())
+                .is_some_and(|serving| serving.id == change.id)
+            {
+                change.previous = old.team_rollback_target(fleet, &team);
+            } else if change.status == ChangeStatus::RollingOut {
+                change.previous = Some(old.serving_version(fleet));
+            }
+            let rollout = change
+                .version
+                .and_then(|number| old.rollout_of(fleet, number));
+            if let Some(rollout) = rollout {
+                change.rollout = Some(rollout.id);
+                let progress_ms = queue.batch.as_ref().map_or(0, |batch| batch.progress_ms);
+                self.state.rollouts.update(fleet, &rollout.id, |rollout| {
+                    rollout.changes.push(change.id);
+                    rollout.progress_ms = progress_ms;
+                });
+            }
+            self.state.changes.insert(fleet, change.id, change);
+        }
+    }
+
+    /// Makes a change of each version of the platform that has its document, or is barred.
+    fn migrate_versions(&mut self, old: &ClusterState, fleet: &FleetName) {
+        let released_at = self.state.counters(fleet).released_at;
+        for version in old.versions.of(fleet) {
+            let number = version.number;
+            let rollout = old.rollout_of(fleet, number);
+            let replaced = old.replaced_version(fleet, number);
+            let before = self
+                .state
+                .change_in_version(fleet, &Owner::Platform, replaced)
+                .cloned();
+            let mut part = before.as_ref().map(|before| before.id);
+            let is_of_teams = version.has_document() && old.is_team_version(fleet, number);
+            if !is_of_teams
+                && (version.has_document() || rollout.is_some_and(|rollout| rollout.barred))
+            {
+                let id = self.next_change_id(fleet, &Owner::Platform);
+                let mut change = change_of_version(old, version, id);
+                change.is_outdated = number <= released_at;
+                if old
+                    .version(fleet, replaced)
+                    .is_some_and(|replaced| replaced.digest == version.digest)
+                {
+                    let before = before
+                        .filter(|before| !before.request.kind.is_rollback() && !before.is_outdated);
+                    change.previous = before.and_then(|before| before.previous);
+                }
+                if let Some(rollout) = rollout {
+                    self.adopt_rollout(old, &mut change, rollout);
+                }
+                part = Some(id);
+                self.state.changes.insert(fleet, id, change);
+            }
+            self.state.versions.update(fleet, &number, |version| {
+                version.parts.extend(part.map(|id| (Owner::Platform, id)));
+                if is_of_teams {
+                    version.teams = old.teams_changed_by(fleet, number);
+                }
+                if !version.has_document() {
+                    version.files = None;
+                    version.parts.clear();
+                }
+            });
+        }
+    }
+
+    /// Gives the change its rollout's options, review and status.
+    fn adopt_rollout(&mut self, old: &ClusterState, change: &mut Change, rollout: &Rollout) {
+        let fleet = &rollout.fleet;
+        change.rollout = Some(rollout.id);
+        change.request.options = rollout.options.clone();
+        change.request.judge = rollout.judge.requested.clone();
+        change.request.accepted.clone_from(&rollout.accepted);
+        if let Some(review) = old.review(rollout) {
+            change.authors = vec![review.author.clone()];
+            change.submitter.identity = Some(review.author.clone());
+            if let ReviewStatus::Approved { by } = &review.status {
+                change.approval = Some(Approval {
+                    by: by.clone(),
+                    is_by_author: false,
+                });
+            }
+        }
+        if let Some(number) = rollout.options.rollback_to
+            && rollout.phase != RolloutPhase::Complete
+        {
+            change.request.kind = ChangeKind::Restore(number);
+        }
+        let is_interrupted = old
+            .interrupted_rollout(fleet)
+            .is_some_and(|interrupted| interrupted.id == rollout.id);
+        change.status = match (rollout.phase, &rollout.reason) {
+            _ if old.awaits_review(rollout) => ChangeStatus::AwaitingApproval,
+            _ if is_interrupted => ChangeStatus::Queued,
+            (RolloutPhase::Complete, _) => ChangeStatus::Served,
+            (RolloutPhase::Superseded, _) => ChangeStatus::Withdrawn {
+                by: "a later version".into(),
+            },
+            _ if !rollout.is_finished() && rollout.phase != RolloutPhase::RollingBack => {
+                ChangeStatus::RollingOut
+            }
+            (_, Some(RolloutReason::Aborted { by })) => ChangeStatus::Cancelled { by: by.clone() },
+            (_, reason) => ChangeStatus::Failed {
+                reason: reason.as_ref().map(ToString::to_string).unwrap_or_default(),
+            },
+        };
+        self.state.rollouts.update(fleet, &rollout.id, |rollout| {
+            rollout.changes = vec![change.id];
+            rollout.is_latest &= !change.status.is_waiting();
+        });
+        if change.status.is_waiting() {
+            change.rollout = Some(self.park_rollout(fleet, change));
+        }
+    }
+
+    /// A job that was unchanged before the raise is unchanged after it.
+    fn migrate_inputs(&mut self, old: &ClusterState, fleet: &FleetName) {
+        let mut owners = BTreeMap::<Owner, OwnerRecord>::new();
+        let mut change_of_version = BTreeMap::new();
+        for change in self
+            .state
+            .changes(fleet)
+            .filter(|change| !change.request.kind.is_rollback())
+        {
+            if *change.owner() == Owner::Platform {
+                change_of_version.insert(change.version, change.id);
+                continue;
+            }
+            owners
+                .entry(change.owner().clone())
+                .or_default()
+                .add_input(AuthorInput {
+                    author: change.request.author.clone(),
+                    digest: change.request.digests.part,
+                    is_job: !change.request.options.attended,
+                    change: Some(change.id),
+                    version: None,
+                });
+        }
+        for version in self.state.versions.of(fleet) {
+            if version.teams.is_empty() && !old.is_rollback(fleet, version.number) {
+                owners
+                    .entry(Owner::Platform)
+                    .or_default()
+                    .add_input(AuthorInput {
+                        author: version.author.clone(),
+                        digest: version.digest,
+                        // A batch whose document is gone has the author `team orders`.
+                        is_job: old.is_from_pipeline(fleet, version.number)
+                            && !version.author.contains(' '),
+                        change: change_of_version.get(&Some(version.number)).copied(),
+                        version: Some((version.number, version.digest)),
+                    });
+            }
+        }
+        for (owner, record) in owners {
+            self.state.owners.insert(fleet, owner, record);
+        }
+    }
+}
+
+fn change_of_version(old: &ClusterState, version: &VersionRecord, id: ChangeId) -> Change {
+    let VersionRecord { fleet, number, .. } = version;
+    let kind = if old.is_rollback(fleet, *number) {
+        ChangeKind::Undo(Owner::Platform, None)
+    } else {
+        ChangeKind::Publish(Owner::Platform)
+    };
+    let mut request = ChangeRequest::new(kind, &version.author);
+    request.digests = ContentDigests::of_whole(version.digest);
+    request.message.clone_from(&version.message);
+    request.options.attended = !old.is_from_pipeline(fleet, *number);
+    let status = match old.version_status(fleet, *number) {
+        VersionStatus::Staged => ChangeStatus::Withdrawn {
+            by: "a later version".into(),
+        },
+        VersionStatus::Refused => ChangeStatus::Failed {
+            reason: "the nodes refused it".into(),
+        },
+        _ => ChangeStatus::Served,
+    };
+    Change {
+        status,
+        version: Some(*number),
+        previous: Some(old.replaced_version(fleet, *number)).filter(|replaced| *replaced > 0),
+        ..Change::new(id, request, Submitter::default(), version.published_ms)
+    }
+}
+
+impl ClusterState {
+    /// The versions from below the level that may have this author's last input, or barred content.
+    /// Their digests cover the teams' endpoints too, so only a manager can compare a part with them.
+    pub fn versions_known_as_a_whole(&self, fleet: &FleetName, author: &str) -> Vec<u64> {
+        let input = self.last_input(fleet, &Owner::Platform, author);
+        let own =
+            input.and_then(|input| input.version.filter(|(_, digest)| *digest == input.digest));
+        let mut changes = self.changes_of(fleet, &Owner::Platform);
+        let barred = changes.find(|change| {
+            change.request.digests.source.is_none() && self.is_barred(fleet, change)
+        });
+        let own = own.map(|(number, _)| number);
+        own.into_iter()
+            .chain(barred.and_then(|change| change.version))
+            .collect()
+    }
+}

@@ -1,0 +1,104 @@
+//! What only feature levels below [`crate::CHANGE_LEVEL`] need. This module is frozen: a log of such
+//! a level must replay to the same bytes in every release, faults included.
+//!
+//! [`formats`] stores today's records as those levels do, and [`migration`] runs when the level is
+//! raised. From then on, [`translation`] turns the released commands into changes.
+
+mod enforcement;
+mod formats;
+mod migration;
+mod publication;
+mod publishing;
+mod rollouts;
+mod team_batches;
+mod team_publications;
+mod team_queue;
+mod teams;
+mod translation;
+
+use bytes::Bytes;
+use imbl::OrdMap;
+
+use super::ApplyTransaction;
+use crate::change::PolicyBinding;
+use crate::{
+    Command, CommandError, CommandOutput, FleetName, JudgeOptions, RecordKey, RolloutOptions,
+    RolloutReview, TeamCommand,
+};
+
+pub(super) use formats::side_keys;
+pub(super) use publication::describe;
+
+/// The records that the raise replaces.
+#[derive(Clone, Debug, Default)]
+pub(super) struct LegacyRecords {
+    reviews: OrdMap<(FleetName, u64), RolloutReview>,
+    team_queues: OrdMap<FleetName, team_queue::TeamQueue>,
+    /// Side records without their version, which stay until the next tick. While a state is
+    /// loaded, all side records wait here.
+    unattached: OrdMap<RecordKey, Bytes>,
+}
+
+/// What a command's wrappers say about it.
+#[derive(Default)]
+pub(super) struct LegacyOptions {
+    /// The judge's options for the rollout that the command starts, if it starts one.
+    judge: JudgeOptions,
+    /// Set if the command must follow the fleet's policy.
+    pub binding: Option<PolicyBinding>,
+}
+
+impl ApplyTransaction<'_> {
+    pub(super) fn apply_released_command(
+        &mut self,
+        command: &Command,
+    ) -> Result<CommandOutput, CommandError> {
+        if let Command::Team { fleet, command } = command {
+            self.state.ensure_fleet(fleet)?;
+            if let TeamCommand::SetTeam { name, team, by } = command.as_ref() {
+                return self.apply_set_team(fleet, name, team.as_ref(), by);
+            }
+        }
+        if self.state.has_change_level() {
+            return self.apply_as_change(command, JudgeOptions::default());
+        }
+        match command {
+            Command::Publish(publication) => {
+                self.apply_publish(publication, &RolloutOptions::default())
+            }
+            Command::PublishUpload {
+                upload,
+                publication,
+            } => self.apply_publish_upload(*upload, publication, &RolloutOptions::default()),
+            Command::PublishWith {
+                publication,
+                upload,
+                options,
+                files,
+            } => self.publish_with_files(&publication.fleet, files.as_ref(), |this| match upload {
+                Some(upload) => this.apply_publish_upload(*upload, publication, options),
+                None => this.apply_publish(publication, options),
+            }),
+            Command::BeginRollout {
+                fleet,
+                gateway,
+                options,
+                by,
+            } => self.apply_begin_rollout(fleet, *gateway, options, by),
+            Command::SteerRollout {
+                fleet,
+                id,
+                action,
+                by,
+                attended,
+            } => self.apply_legacy_steering(fleet, *id, *action, by, *attended),
+            Command::RetryRollout(retry) => self.apply_legacy_retry(retry),
+            Command::WithJudgeOptions { options, command } => {
+                self.legacy.judge = JudgeOptions::clone(options);
+                self.run(command)
+            }
+            Command::Team { fleet, command } => self.apply_queue_command(fleet, command),
+            other => self.run(other),
+        }
+    }
+}

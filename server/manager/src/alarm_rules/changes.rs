@@ -1,0 +1,85 @@
+//! Tells reviewers of the changes that wait for them, and owners of those that have failed. A team's
+//! incidents have its label.
+
+use std::collections::BTreeMap;
+
+use krakend_alerting::{ActiveAlarm, AlarmKind};
+use krakend_domain::{
+    Change, ChangeStatus, ClusterState, FleetName, IncidentSeverity, IncidentSubject, MINUTE_MS,
+    Millis, Owner, Rollout, RolloutPhase, RolloutReason,
+};
+
+/// A failure is an event, so its alarm ends by itself once it has had time to be delivered.
+const FAILURE_ALARM_MS: u64 = 15 * MINUTE_MS;
+
+/// Waiting for a review is ordinary life, so these become incidents without degrading the status.
+pub fn awaited_reviews(state: &ClusterState) -> Vec<ActiveAlarm> {
+    newest_alarms(state, |fleet, change| {
+        if change.status != ChangeStatus::AwaitingApproval {
+            return None;
+        }
+        let kind = match change.owner() {
+            Owner::Platform => AlarmKind::RolloutAwaitingApproval,
+            Owner::Team(_) => AlarmKind::TeamApprovalPending,
+        };
+        let advice = format!(
+            ": review it with `queue show {} --fleet {fleet}`",
+            change.id
+        );
+        Some(
+            alarm(kind, fleet, change)?
+                .severity(IncidentSeverity::Info)
+                .advice(&advice),
+        )
+    })
+}
+
+pub fn failures(state: &ClusterState, now: Millis) -> Vec<ActiveAlarm> {
+    newest_alarms(state, |fleet, change| {
+        use ChangeStatus::{Failed, Rejected, Reverted};
+        let kind = match (change.owner(), &change.status) {
+            _ if now >= change.status_since_ms + FAILURE_ALARM_MS => return None,
+            (Owner::Team(_), Failed { .. } | Rejected { .. } | Reverted { .. }) => {
+                AlarmKind::TeamPublicationFailed
+            }
+            // A rollout that has failed on the nodes raises its own alarm.
+            (Owner::Platform, Failed { .. } | Rejected { .. })
+                if has_no_finding(state.rollout(fleet, change.rollout?)?) =>
+            {
+                AlarmKind::RolloutRolledBack
+            }
+            _ => return None,
+        };
+        alarm(kind, fleet, change)
+    })
+}
+
+fn has_no_finding(rollout: &Rollout) -> bool {
+    rollout.phase == RolloutPhase::Superseded
+        || matches!(rollout.reason, Some(RolloutReason::Aborted { .. }))
+}
+
+/// An owner's newest change replaces the alarm of an older one.
+fn newest_alarms(
+    state: &ClusterState,
+    alarm_of: impl Fn(&FleetName, &Change) -> Option<ActiveAlarm>,
+) -> Vec<ActiveAlarm> {
+    let mut by_owner = BTreeMap::new();
+    for fleet in state.fleets().map(|fleet| &fleet.name) {
+        for change in state.changes(fleet) {
+            if let Some(alarm) = alarm_of(fleet, change) {
+                by_owner.insert((fleet, change.owner()), alarm);
+            }
+        }
+    }
+    by_owner.into_values().collect()
+}
+
+fn alarm(kind: AlarmKind, fleet: &FleetName, change: &Change) -> Option<ActiveAlarm> {
+    let subject = match change.owner() {
+        Owner::Platform => IncidentSubject::Rollout(change.rollout?),
+        Owner::Team(team) => IncidentSubject::Team(team.clone()),
+    };
+    let alarm = ActiveAlarm::new(kind, change.status_since_ms, change.describe());
+    Some(alarm.fleet(fleet).subject(subject))
+}
