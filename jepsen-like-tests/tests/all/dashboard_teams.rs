@@ -88,7 +88,7 @@ async fn run_all_checks(page: &DashboardPage<'_>, dir: &Path, fleet: &TestFleet)
     let mut endpoints =
         Vec::from_iter((0..30).map(|index| endpoint(&format!("/orders/{index}"), "/orders/1")));
     endpoints[29]["extra_config"]["auth/validator"] =
-        json!({"alg": "RS256", "jwk_url": "https://127.0.0.1/keys"});
+        json!({"alg": "RS256", "jwk_url": fleet.backend.url(), "disable_jwk_security": true});
     orders
         .publish(
             fleet,

@@ -208,3 +208,30 @@ async fn a_missing_secret_and_a_failing_spec_fail_only_their_team() -> Result<()
     fleet.run("nodes restart --fleet default --wait", 0).await?;
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_an_operator_undoes_to_endpoints_outside_the_grant() -> Result<()> {
+    let fleet = start_fleet(1).await?;
+    let users = TestTeam::add(&fleet, "users").await?;
+    fleet
+        .run("teams set users --require qos/ratelimit/router", 0)
+        .await?;
+    let mut limited = endpoint("/users/{id}", "/users/{id}");
+    limited["extra_config"] = json!({"qos/ratelimit/router": {"max_rate": 1000}});
+    users.publish(&fleet, &[limited], "--wait", 0).await?;
+    let file = fleet.group.dir.path().join("pipeline");
+    write_private(
+        &file,
+        &fleet
+            .group
+            .create_token(json!({"grant": "publish"}))
+            .await?,
+    )?;
+    let as_pipeline = format!(
+        "config rollback --team users --token-file {}",
+        file.display()
+    );
+    assert_contains(&fleet.run(&as_pipeline, 1).await?, &["must have"]);
+    fleet.run("config rollback --team users", 0).await?;
+    Ok(())
+}

@@ -134,7 +134,14 @@ impl QueueArgs {
                 last.verdict(fleet, *id)?;
                 last
             }
-            Some(QueueCommand::Approve { id }) => act(client, fleet, *id, "/approve").await?,
+            Some(QueueCommand::Approve { id }) => {
+                let approved = act(client, fleet, *id, "/approve").await?;
+                // The change is decided again, and may fail.
+                if !approved.status.is_pending() {
+                    approved.verdict(fleet, *id)?;
+                }
+                approved
+            }
             Some(QueueCommand::Cancel { id }) => act(client, fleet, *id, "/cancel").await?,
             Some(QueueCommand::Reject { id, reason }) => {
                 let request =

@@ -132,7 +132,7 @@ impl PublishArgs {
                     team,
                     output,
                 };
-                self.run_for_team(team, source, parameters).await
+                self.run_for_team(team, source, parameters, owner).await
             }
             None => {
                 self.run_for_platform(client, source, parameters, owner, output)
@@ -275,6 +275,7 @@ impl PublishArgs {
         team: TeamClient<'_>,
         source: ConfigWithFiles,
         mut parameters: Vec<String>,
+        owner: Option<api::Owner>,
     ) -> anyhow::Result<()> {
         let TeamClient {
             client,
@@ -313,7 +314,8 @@ impl PublishArgs {
         let receipt = team
             .publish(source.document, &self.message, &parameters)
             .await?;
-        team.report(&receipt, &changes, self.after).await
+        team.report(&receipt, &changes, owner.as_ref(), self.after)
+            .await
     }
 }
 

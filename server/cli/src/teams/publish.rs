@@ -62,10 +62,19 @@ impl TeamClient<'_> {
         self,
         receipt: &api::PublicationReceipt,
         changes: &[String],
+        owner: Option<&api::Owner>,
         after: PostPublishArgs,
     ) -> anyhow::Result<()> {
+        let serving = owner.and_then(|owner| owner.serving_change.as_deref());
         self.output.print(receipt, |receipt| {
             let mut lines = vec![match (&receipt.publication, receipt.unchanged) {
+                (None, true) if serving.is_some() => "unchanged: this job has published these endpoints before".into(),
+                (Some(publication), true)
+                    if publication.status == PublicationStatus::Served
+                        && serving.is_some_and(|serving| serving != publication.id.to_string()) =>
+                {
+                    format!("unchanged: these endpoints served as change {}, until a later change of the team", publication.id)
+                }
                 (None, _) => format!("unchanged: fleet {} serves these endpoints", self.fleet),
                 (Some(publication), true) => format!("unchanged: {}", status_line(publication)),
                 (Some(publication), false) => status_line(publication),

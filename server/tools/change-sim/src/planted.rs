@@ -10,7 +10,7 @@ use crate::step::Actor;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum PlantedFault {
     PipelinesCountAsPeople,
-    LastInputIsForgotten,
+    AllInputsLookAlike,
     EveryPublicationIsARetry,
     ApproverIsMistaken,
     UndoRestoresTheWholeVersion,
@@ -29,7 +29,7 @@ impl PlantedFault {
         match command.as_mut() {
             ChangeCommand::Submit { request, content } => match self {
                 Self::PipelinesCountAsPeople => request.options.attended = true,
-                Self::LastInputIsForgotten => request.digests.input = Digest::default(),
+                Self::AllInputsLookAlike => request.digests.input = Digest::default(),
                 Self::EveryPublicationIsARetry => request.is_retry = true,
                 Self::UndoRestoresTheWholeVersion => use_whole_version(state, request, content),
                 Self::ApproverIsMistaken => {}

@@ -22,10 +22,7 @@ fn the_model_finds_each_planted_fault() {
             PlantedFault::PipelinesCountAsPeople,
             Promise::FreezeHoldsPipelines,
         ),
-        (
-            PlantedFault::LastInputIsForgotten,
-            Promise::RepeatedJobChangesNothing,
-        ),
+        (PlantedFault::AllInputsLookAlike, Promise::Accounted),
         (
             PlantedFault::EveryPublicationIsARetry,
             Promise::FailedContentIsBarred,

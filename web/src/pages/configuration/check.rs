@@ -108,7 +108,11 @@ fn parse_response(response: &str) -> wire::Checked {
     let parse_legacy = |_| {
         let findings = api::parse(response).unwrap_or_default();
         let summary = Vec::new();
-        wire::Checked { findings, summary }
+        wire::Checked {
+            findings,
+            summary,
+            prediction: None,
+        }
     };
     api::parse(response).unwrap_or_else(parse_legacy)
 }
@@ -131,6 +135,7 @@ pub fn split_failure(failure: RequestError) -> (wire::Checked, Option<String>) {
 /// Extracts the findings from an error response.
 pub fn problem_findings(problem: &wire::Problem) -> wire::Checked {
     wire::Checked {
+        prediction: None,
         findings: problem.findings.clone(),
         summary: problem.summary.clone(),
     }

@@ -148,7 +148,12 @@ impl<'a> Proposal<'a> {
                 Some(Decision::Withdraw)
             }
             _ if self.is_served => Some(Decision::AtOnce),
-            ChangeKind::Restore(number) if self.may_return_to(*number) => Some(Decision::AtOnce),
+            // The retry of a rollout is a rollout.
+            ChangeKind::Restore(number)
+                if !self.request.is_retry && self.may_return_to(*number) =>
+            {
+                Some(Decision::AtOnce)
+            }
             _ => None,
         })
     }

@@ -190,7 +190,8 @@ impl<'a> Proposal<'a> {
                 is_own &= self.adds_options(earlier);
             }
         }
-        if is_own || authors.is_empty() {
+        // Returning the whole fleet to a version is a decision of its own.
+        if is_own || authors.is_empty() || self.request.kind.is_rollback() {
             authors.extend(self.submitter.identity.clone());
         }
         let mut distinct = Vec::new();

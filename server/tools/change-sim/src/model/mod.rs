@@ -215,6 +215,14 @@ impl Model {
             .collect()
     }
 
+    pub fn set_policy(&mut self, policy: Policy) {
+        self.policy = policy;
+        // A rollout that has had no node yet follows the new policy.
+        for entry in &mut self.entries {
+            entry.needs_canary_approval &= policy == Policy::CanaryWithApproval;
+        }
+    }
+
     /// The released level has no record of an input that made no change.
     pub fn raise_level(&mut self) {
         self.jobs.retain(|job, _| !self.idle_jobs.contains(job));

@@ -88,14 +88,13 @@ impl Model {
                 publication,
                 is_predicted,
                 response,
-            } => {
-                require(
+            } => self
+                .check_publication(*publication, response, now)
+                .and(require(
                     is_predicted.is_none_or(|is_predicted| is_predicted == response.is_ok()),
                     Promise::CheckPredictsPublish,
                     || format!("the check said {is_predicted:?}, and publishing {response:?}"),
-                )?;
-                self.check_publication(*publication, response, now)
-            }
+                )),
             Event::Undid {
                 slot,
                 named,

@@ -144,6 +144,7 @@ impl Model {
         let slot = self.entries[index].slot;
         let mut effect = Some((self.seen.serving, now.serving));
         let mut is_disturbed = false;
+        let mut is_revived = false;
         // Publishing what serves leaves the way back as it is.
         if matches!(self.entries[index].intent, Intent::Publish(_)) && self.is_way_back(index) {
             let mut served = self.entries_of(slot).rev().filter(|earlier| {
@@ -154,10 +155,22 @@ impl Model {
             let earlier = earlier.filter(|earlier| earlier.intent != Intent::Undo);
             effect = earlier.and_then(|earlier| earlier.effect);
             is_disturbed = earlier.is_some_and(|earlier| earlier.is_disturbed);
+            is_revived = earlier.is_some_and(|earlier| earlier.is_revived);
+        }
+        // The version from before an older change may have been pruned.
+        if matches!(self.entries[index].intent, Intent::Restore(_)) {
+            for entry in self
+                .entries
+                .iter_mut()
+                .filter(|entry| entry.effect.is_some())
+            {
+                entry.is_disturbed = true;
+            }
         }
         let entry = &mut self.entries[index];
         entry.effect = effect;
         entry.is_disturbed |= is_disturbed;
+        entry.is_revived = is_revived;
         require(
             !entry.needs_canary_approval,
             Promise::ApprovalIsRequired,

@@ -293,7 +293,7 @@ impl Runner {
         let group = &mut self.simulated.group;
         match step {
             Step::SetPolicy(policy) => {
-                self.model.policy = policy;
+                self.model.set_policy(policy);
                 let policy = (policy != Policy::None).then(|| RolloutPolicy {
                     canary: Some(CanarySelector::Size(NodeCountOrPercent::Nodes(1))),
                     verify_s: Some(60),
@@ -328,7 +328,8 @@ impl Runner {
                 });
             }
             Step::SetBillingTeam(exists) => {
-                if self.set_team(Slot::Billing, exists) {
+                let is_stored = self.set_team(Slot::Billing, exists);
+                if is_stored {
                     self.model.set_billing_team(exists);
                 }
             }
