@@ -1,5 +1,6 @@
 //! `config …`: versions of a fleet's configuration.
 
+mod adopt;
 mod check;
 mod commit;
 mod condition;
@@ -38,10 +39,11 @@ use super::{
     teams::{ensure_team_exists, publish::TeamClient},
     watch::WatchArgs,
 };
+use adopt::AdoptNodeConfigArgs;
 use default_version::number_or_newest;
 use diff_request::DiffRequest;
 use publish::print_report;
-use publish_command::{AdoptNodeConfigArgs, PublishArgs};
+use publish_command::PublishArgs;
 use source::ConfigSourceArgs;
 
 use publish::format_diff;
