@@ -1,4 +1,4 @@
-//! What is under way survives the upgrade and the raise of the feature level.
+//! Pending changes survive the upgrade and the raise of the feature level.
 
 use anyhow::Result;
 

@@ -19,7 +19,7 @@ use crate::{
 /// A wait outlasts a failover, but not managers that stay away.
 const MAX_OUTAGE: Duration = Duration::from_secs(300);
 
-/// What the API's `Change` and `Publication` have in common.
+/// The fields that the API's `Change` and `Publication` share.
 #[derive(Serialize, Deserialize)]
 pub struct ChangeProgress {
     #[serde(flatten)]

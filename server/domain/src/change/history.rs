@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{ClusterState, CommandError, FleetName, Rollout, VersionStatus};
 
-/// What undoing an owner's last change comes to.
+/// The effect of undoing an owner's last change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UndoTarget {
     /// Its pending changes end, and what serves stays.

@@ -34,7 +34,7 @@ pub struct Change {
     pub id: ChangeId,
     pub request: ChangeRequest,
     pub submitter: Submitter,
-    /// Who cannot be its second person. That may be an earlier submitter of the same content.
+    /// The identities that cannot approve it, which may include earlier submitters of its content.
     pub authors: Vec<Identity>,
     pub approval: Option<Approval>,
     /// A team's content, while it is pending. The platform's is in its version.
@@ -98,7 +98,7 @@ pub enum ChangeStatus {
     },
 }
 
-/// What a fleet remembers of an owner, however many of its changes are pruned.
+/// An owner's last commit and inputs, which are retained when its changes are pruned.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct OwnerRecord {
     /// The commit of the last acknowledged publication that named one.

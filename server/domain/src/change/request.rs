@@ -1,4 +1,4 @@
-//! What a caller asks for, and what it gets back. Append variants at the end: the position is the
+//! The requests and receipts of changes. Append variants at the end: the position is the
 //! wire format and the stored format.
 
 use std::{collections::BTreeSet, fmt, str::FromStr};

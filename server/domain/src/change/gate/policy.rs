@@ -1,4 +1,4 @@
-//! What a fleet's policy demands of a change: no weaker options, and an approval.
+//! Checks a change against the fleet's policy: no weaker options, and an approval.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! What follows if content has been submitted before: nothing happens, it is barred, or its first
+//! Decides about content that has been submitted before: nothing happens, it is barred, or its first
 //! author stays its author.
 
 use std::sync::Arc;
@@ -171,7 +171,7 @@ impl<'a> Proposal<'a> {
             || (halts(&request.options) && !halts(&barred.request.options))
     }
 
-    /// Who cannot approve this change. Content that nobody has approved keeps its authors, who could
+    /// The identities that cannot approve it. Content that nobody has approved keeps its authors, who could
     /// otherwise approve it as soon as a colleague submits it again.
     pub(crate) fn authors(&self) -> Vec<Identity> {
         let mut authors = Vec::new();
