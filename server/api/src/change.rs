@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ConfigurationDiff, Finding, FindingSummary, PublicationStatus};
 
-/// What a change asks for.
+/// The action that a change requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
@@ -92,7 +92,7 @@ pub struct RemovedEndpoint {
     pub requests: u64,
 }
 
-/// What an endpoint's own settings demand of a request.
+/// The checks and limits in an endpoint's own settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct EndpointProtection {
@@ -147,7 +147,7 @@ pub struct Undone {
     pub summary: Vec<FindingSummary>,
 }
 
-/// What publishing a checked document would do now.
+/// The expected outcome of publishing a checked document now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Prediction {

@@ -109,6 +109,9 @@ pub struct Notification {
     /// The runbook of the incident's kind, if the destination has a `dashboard_url`.
     #[serde(default)]
     pub runbook_url: Option<String>,
+    /// The review of the change that awaits approval, if the destination has a `dashboard_url`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub review_url: Option<String>,
     /// The incident at the time of the request. For a destination that groups, it is the lead of its `group`.
     pub incident: Incident,
 }

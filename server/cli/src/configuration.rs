@@ -6,6 +6,7 @@ mod commit;
 mod condition;
 mod default_version;
 mod diff_request;
+mod draft;
 mod expectations;
 mod export;
 mod files;
@@ -199,9 +200,9 @@ impl ConfigCommand {
 
     fn fleet(&self) -> &str {
         match self {
-            Self::Publish(PublishArgs { fleet, .. })
-            | Self::Check(check::CheckArgs { fleet, .. })
-            | Self::Try(trial::TryArgs { fleet, .. })
+            Self::Publish(PublishArgs { draft, .. })
+            | Self::Check(check::CheckArgs { draft, .. }) => &draft.fleet,
+            Self::Try(trial::TryArgs { fleet, .. })
             | Self::List { fleet, .. }
             | Self::Show { fleet, .. }
             | Self::Diff { fleet, .. }

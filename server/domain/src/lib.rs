@@ -67,8 +67,8 @@ pub use budget::{
 pub use change::{
     Approval, CHANGE_LEVEL, Change, ChangeCommand, ChangeContent, ChangeEffect, ChangeId,
     ChangeKind, ChangeReceipt, ChangeRequest, ChangeStatus, Commit, ComposedVersion,
-    ContentDigests, Decision, Owner, Proposal, QueueBlocker, QueueStep, Repetition, Rules,
-    STALL_TIMEOUT_MS, Submitter, TeamContent, UndoTarget,
+    ContentDigests, Decision, MovedPrefixes, Owner, PrefixSet, Proposal, QueueBlocker, QueueStep,
+    Repetition, Rules, STALL_TIMEOUT_MS, Submitter, TeamContent, UndoTarget,
 };
 pub use clock::{
     ClockAdvance, ClockHold, ClockRecord, ClockVerdict, MAX_JUMP_MS, MAX_OFFSET_MS, advance_time,

@@ -235,7 +235,7 @@ pub enum CommandError {
     /// Holds the description of the earlier change.
     #[error("this content was published before, and {0}; correct it, or pass `--retry`")]
     BarredContent(String),
-    /// Unlike [`Self::Frozen`], this offers no `--now`, because a team cannot skip the queue.
+    /// Unlike [`Self::Frozen`], this offers no `--now`, which a team, a grant or a rollback lacks.
     #[error("{by} froze fleet {fleet}{}: publish again after the freeze", parenthesized(.reason))]
     FrozenForTeams {
         fleet: FleetName,
@@ -248,6 +248,11 @@ pub enum CommandError {
     NoSuchPlatformChange(u64),
     #[error("another job has published the commit {last} meanwhile: compare yours with that one")]
     StaleCommit { last: String },
+    /// Like [`Self::BarredContent`], for a rollback.
+    #[error(
+        "this version has content that was published before, and {0}; choose another, or export it and run `config publish --retry`"
+    )]
+    BarredVersion(String),
 }
 
 impl CommandError {

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use krakend_bundle::{FileRef, TestSpec};
 use krakend_document::{endpoint_key, member, route};
-use krakend_domain::{Change, ChangeKind, ClusterState, CommandError, Digest, FleetName, Owner};
+use krakend_domain::{
+    Change, ChangeId, ChangeKind, ClusterState, CommandError, Digest, FleetName, Owner,
+};
 use krakend_gateway::{ConfigReport, Finding, FindingSeverity};
 use krakend_teams::{
     Composition, CompositionError, GrantChecker, TeamEndpoints, Violation, bypassed_routes,
@@ -13,6 +15,8 @@ use krakend_teams::{
 use serde_json::Value;
 
 use super::{AdmissionContext, AdmissionError, PublishError};
+use crate::admission::list_names;
+use crate::diff::{DocumentDigests, DocumentPart};
 use crate::document::{DocumentError, MAX_UNPACKED_BYTES, digest_of, raw_document};
 
 /// Its methods parse whole documents, so they belong on the blocking pool.
@@ -26,6 +30,10 @@ pub struct FleetComposer {
 pub enum ComposeError {
     #[error("fleet {0} has no version yet: the platform publishes the root settings first")]
     NoVersion(FleetName),
+    #[error(
+        "it would alter endpoints whose owner has changed since change {change}: {endpoints}; let each owner publish the content that it wants"
+    )]
+    MovedEndpoints { change: ChangeId, endpoints: String },
     #[error(transparent)]
     Composition(#[from] CompositionError),
     #[error(transparent)]
@@ -186,48 +194,59 @@ impl FleetComposer {
         Ok(self.with_teams(&document, self.serving_version())?.document)
     }
 
-    /// What the fleet would serve if this pending change of the platform started now.
+    /// The document that would serve if this pending change of the platform started now.
     pub fn document_of(&self, change: &Change) -> Result<Bytes, ComposeError> {
         let number = change.version.unwrap_or(self.serving_version());
         match change.request.kind {
-            ChangeKind::Publish(_) => self.with_later_teams(number),
+            ChangeKind::Publish(_) => self.platform_part_of(number),
             _ => Ok(self.document(number)?.into()),
         }
     }
 
-    /// Like [`Self::platform_part_of`], but keeps what the version has changed under the prefixes of
-    /// a team that was added after it, until that team publishes.
-    fn with_later_teams(&self, number: u64) -> Result<Bytes, ComposeError> {
-        let Self { state, fleet } = self;
-        let document = self.platform_part_of(number)?;
-        if !state.has_teams(fleet) {
-            return Ok(document);
+    /// Refuses to take the owner's part from version `from` to `to`, as the change's start or undo
+    /// does, if that concerns endpoints which have changed their owner since. It would overwrite
+    /// those that the owner has gained, and leave out those that it has lost.
+    pub fn ensure_same_owners(
+        &self,
+        change: &Change,
+        from: u64,
+        to: u64,
+    ) -> Result<(), ComposeError> {
+        if change.moved.is_empty() || change.request.kind.is_rollback() {
+            return Ok(());
         }
-        let (Ok(base), Ok(own)) = (
-            self.split_version(state.replaced_version(fleet, number)),
-            self.split_version(number),
-        ) else {
-            return Ok(document);
+        let digests = |number| {
+            self.document(number)
+                .map(|text| DocumentDigests::new(&text))
         };
-        let mut composition = self.split(&document)?;
-        let mut has_later_team = false;
-        for (team, endpoints) in own.teams() {
-            let is_changed = !base
-                .team(team)
-                .is_some_and(|before| before.has_same_endpoints(endpoints));
-            if is_changed
-                && state
-                    .serving_change(fleet, &Owner::Team(team.clone()))
-                    .is_none()
-            {
-                composition.replace(team, endpoints.clone());
-                has_later_team = true;
+        let target = digests(to)?;
+        // If that document is pruned, any difference may be the change's.
+        let origin = digests(from).ok();
+        let mut conflicts = Vec::new();
+        for part in target.differences(&digests(self.serving_version())?) {
+            let DocumentPart::Endpoint { path, method } = &part else {
+                continue;
+            };
+            let owner = Owner::from(self.state.team_of_path(&self.fleet, path).cloned());
+            let is_conflict = if owner == *change.owner() {
+                change.moved.gained.covers(path)
+            } else {
+                change.moved.lost.covers(path)
+                    && origin
+                        .as_ref()
+                        .is_none_or(|origin| !origin.agrees_on(&target, &part))
+            };
+            if is_conflict {
+                conflicts.push(format!("{method} {path} (now of {owner})"));
             }
         }
-        if !has_later_team {
-            return Ok(document);
+        if conflicts.is_empty() {
+            return Ok(());
         }
-        Ok(composition.into_document().into())
+        Err(ComposeError::MovedEndpoints {
+            change: change.id,
+            endpoints: list_names(conflicts.iter().map(String::as_str).collect()),
+        })
     }
 
     /// The digest of what a document has outside the teams' prefixes.

@@ -30,7 +30,7 @@ pub struct Draft {
     pub allow_warnings: bool,
 }
 
-/// What the author started from.
+/// The starting point of an edit.
 pub enum DraftBase {
     Version(u64),
     /// A result of [`endpoints_base`].
@@ -41,7 +41,7 @@ pub async fn publish<C: PublishContext>(context: &C, draft: &Draft) -> Submitted
     submit(context, || prepare(context, draft)).await
 }
 
-/// What would become of a draft that is valid.
+/// The expected outcome of publishing a valid draft.
 pub struct Prediction {
     /// An error is a refusal that passes with time, or that another option lifts.
     pub decision: Result<Decision, CommandError>,

@@ -164,6 +164,9 @@ fn compose(
     if let [change] = members
         && *change.owner() == Owner::Platform
     {
+        let own = change.version.unwrap_or_default();
+        let base = composer.state.replaced_version(&composer.fleet, own);
+        composer.ensure_same_owners(change, base, own)?;
         return Ok(ComposedBatch::Document(composer.document_of(change)?));
     }
     let mut composition = composer.serving()?;

@@ -38,11 +38,15 @@ async fn prepare_undo<C: AdmissionContext>(
     let composer = FleetComposer::new(&context.latest_state().await?, fleet);
     let state = &composer.state;
     let owner = request.kind.owner().clone();
+    let mut undone_change = None;
     let target = match request.kind {
         ChangeKind::Undo(_, named) if state.has_change_level() => {
             match state.undo_target(fleet, &owner, named)? {
                 UndoTarget::Pending => None,
-                UndoTarget::Version { number, .. } => Some(number),
+                UndoTarget::Version { number, undone } => {
+                    undone_change = Some(state.change(fleet, undone)?.clone());
+                    Some(number)
+                }
             }
         }
         _ => Some(legacy::undo_target(state, fleet, &request.kind)?),
@@ -59,7 +63,12 @@ async fn prepare_undo<C: AdmissionContext>(
             request.message = format!("Roll {owner} back to its {part} in v{target}");
         }
         let reader = composer.clone();
-        let compose = move || with_previous_part(&reader, &owner, target, checks_grant);
+        let compose = move || {
+            if let Some(undone) = undone_change {
+                reader.ensure_same_owners(&undone, undone.version.unwrap_or_default(), target)?;
+            }
+            with_previous_part(&reader, &owner, target, checks_grant)
+        };
         let (part, document) = context.run(compose).await??;
         request.digests = ContentDigests::of_whole(part);
         let digest = validate_undo(context, &composer, &document, target).await?;

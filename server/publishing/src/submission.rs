@@ -77,7 +77,7 @@ async fn attempt<C: PublishContext>(
 }
 
 impl Submission {
-    /// What the state machine would decide in this state.
+    /// Predicts the state machine's decision in this state.
     pub fn decide<C: AdmissionContext>(
         &self,
         context: &C,

@@ -122,7 +122,7 @@ impl TeamDraft {
         endpoints_digest(&self.endpoints)
     }
 
-    /// What the queue stores. It must fit into one log entry.
+    /// The stored form, which must fit into one log entry.
     pub fn content<E>(&self) -> Result<TeamContent, PublishError<E>> {
         let text = serde_json::to_vec(&self.endpoints).map_err(DocumentError::Canonicalization)?;
         let body = document::compress(&text)?;
@@ -193,7 +193,9 @@ impl<E> From<ComposeError> for PublishError<E> {
         match error {
             ComposeError::Document(error) => error.into(),
             ComposeError::Rejected(rejection) => rejection.into(),
-            ComposeError::NoVersion(_) | ComposeError::Composition(_) => {
+            ComposeError::NoVersion(_)
+            | ComposeError::MovedEndpoints { .. }
+            | ComposeError::Composition(_) => {
                 AdmissionError::NotComposable(error.to_string()).into()
             }
         }

@@ -8,6 +8,7 @@ use jepsen_like_tests::{backend::SampleBackend, ports};
 use serde_json::{Value, json};
 
 use super::{TestTeam, assert_contains, assert_statuses, endpoint, start_fleet};
+use crate::destinations::WebhookReceiver;
 use crate::group::TIMEOUT;
 use crate::test_fleet::{NODES, TestFleet};
 
@@ -38,7 +39,14 @@ async fn a_review_shows_all_blocks_nobody_and_tells_the_author_why_it_was_reject
     assert_statuses(&fleet, &[("/large/1", 200)]).await?;
     fleet.run("fleets policy --canary 1 --verify 0s", 0).await?;
     fleet.run("fleets enforce --second-person", 0).await?;
-    let platform = with_status(&fleet);
+    let webhook = WebhookReceiver::start().await?;
+    let destination =
+        json!({"format": "slack", "url": webhook.url(), "dashboard_url": "https://example.org"});
+    fleet
+        .group
+        .put("/v1/notifications/reviewers", &destination)
+        .await?;
+    let mut platform = with_status(&fleet);
     let flags = "--commit 9fceb02d0ae5 --expect removed:/large/{id}";
     assert_contains(
         &fleet.publish(&platform, flags, 0).await?,
@@ -63,15 +71,13 @@ async fn a_review_shows_all_blocks_nobody_and_tells_the_author_why_it_was_reject
         },
     )
     .await?;
-    until("the reviewers have an incident", TIMEOUT, || async {
-        let list = fleet.get("/v1/incidents").await?;
-        let mut incidents = list["incidents"].as_array().into_iter().flatten();
-        Ok(PollResult::ready_if(
-            incidents.any(|incident| incident["remedies"][0]["change"] == "p2"),
-            &list,
-        ))
-    })
-    .await?;
+    assert_contains(
+        &webhook.wait_until_called().await?.to_string(),
+        &[
+            "submitted by admin, commit 9fceb02d0ae5",
+            "https://example.org/configuration/changes/p2|Review",
+        ],
+    );
     ensure!(
         !fleet.get("/v1/status").await?["alarms"]
             .to_string()
@@ -99,11 +105,22 @@ async fn a_review_shows_all_blocks_nobody_and_tells_the_author_why_it_was_reject
         &["unprotected", "--retry"],
     );
 
-    fleet.publish(&platform, "--retry", 0).await?;
+    // A retry that does not serve leaves the bar, and its submitter cannot approve it.
     fleet
-        .run(&format!("queue approve p3 {reviewer}"), 0)
+        .publish(&platform, &format!("--retry {reviewer}"), 0)
         .await?;
-    fleet.run("queue wait p3", 0).await?;
+    fleet
+        .run(&format!("queue approve p3 {reviewer}"), 1)
+        .await?;
+    fleet.run("queue cancel p3", 0).await?;
+    assert_contains(&fleet.publish(&platform, "", 1).await?, &["unprotected"]);
+
+    platform["name"] = "corrected".into();
+    fleet.publish(&platform, "", 0).await?;
+    fleet
+        .run(&format!("queue approve p4 {reviewer}"), 0)
+        .await?;
+    fleet.run("queue wait p4", 0).await?;
     assert_statuses(&fleet, &[("/status", 200), ("/orders/a", 200)]).await
 }
 
@@ -142,6 +159,12 @@ async fn each_owner_undoes_its_own_last_change_and_only_an_operator_hastens_a_te
     );
     fleet.run("config rollback --platform --wait", 0).await?;
     assert_statuses(&fleet, &[("/status", 404), ("/orders/a", 200)]).await?;
+    for (number, status) in [(2, "rolled_back"), (3, "served")] {
+        let version = fleet
+            .get(&format!("/v1/fleets/default/versions/{number}"))
+            .await?;
+        ensure!(version["status"] == status, "{version}");
+    }
 
     let urgent = "--now --reason outage --wait";
     assert_contains(
@@ -233,5 +256,47 @@ async fn only_an_operator_undoes_to_endpoints_outside_the_grant() -> Result<()> 
     );
     assert_contains(&fleet.run(&as_pipeline, 1).await?, &["must have"]);
     fleet.run("config rollback --team users", 0).await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_and_its_undo_are_refused_by_name_if_a_team_has_adopted_their_endpoint()
+-> Result<()> {
+    let fleet = start_fleet(1).await?;
+    let reviewer = colleague(&fleet).await?;
+    fleet.publish(&with_status(&fleet), "--wait", 0).await?;
+    fleet.run("fleets policy --canary 1 --verify 0s", 0).await?;
+    fleet.run("fleets enforce --second-person", 0).await?;
+    let mut waiting = with_status(&fleet);
+    waiting["endpoints"][2] = endpoint("/status", "/users/2");
+    fleet.publish(&waiting, "", 0).await?;
+    TestTeam::add(&fleet, "status").await?;
+    // The leader may have failed the change before the approval's response is read.
+    let _ = fleet.run(&format!("queue approve p3 {reviewer}"), 0).await;
+    let named = ["GET /status (now of team status)"];
+    assert_contains(&fleet.run("queue wait p3", 3).await?, &named);
+    assert_contains(
+        &fleet
+            .run("config rollback --platform --change p2", 1)
+            .await?,
+        &named,
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_check_takes_the_flags_of_a_job_and_predicts_its_repetition() -> Result<()> {
+    let fleet = start_fleet(1).await?;
+    let status = TestTeam::add(&fleet, "status").await?;
+    fleet
+        .run("fleets policy --canary 1 --verify 0s --approval", 0)
+        .await?;
+    let endpoints = [endpoint("/status", "/users/3")];
+    let flags = "--if-changed --commit 9fceb02d";
+    let check = format!("config check {} {flags}", status.draft(&endpoints)?);
+    assert_contains(&fleet.run(&check, 0).await?, &["would wait for approval"]);
+    status.publish(&fleet, &endpoints, flags, 0).await?;
+    fleet.run("queue cancel 1", 0).await?;
+    assert_contains(&fleet.run(&check, 0).await?, &["would change nothing"]);
     Ok(())
 }

@@ -50,8 +50,8 @@ async fn a_team_s_rollback_lists_what_it_loses_and_keeps_the_platform_s_change()
         .publish(&platform, "--canary 1 --verify 0s --approval", 0)
         .await?;
     fleet.wait_for_phase("awaiting_approval").await?;
-    // This team adopts an endpoint that only the interrupted version has.
-    TestTeam::add(&fleet, "status").await?;
+    // This team adopts an endpoint that the interrupted version leaves alone.
+    TestTeam::add(&fleet, "users").await?;
     let rollback = format!("config rollback --wait {}", orders.flags());
     assert_contains(
         &fleet.run(&rollback, 0).await?,

@@ -67,7 +67,7 @@ enum QueueCommand {
     Reject {
         /// A team's change, such as 7, or the platform's, such as p7
         id: ChangeId,
-        /// What its author should know
+        /// Explanation for its author
         #[arg(long, value_name = "TEXT")]
         reason: String,
     },

@@ -1,8 +1,9 @@
 //! `config adopt`: publishes a node's own document as its fleet's next version.
 
 use super::{
+    draft::{ALLOW_WARNINGS, CONFIRM_REMOVALS},
     publish::{self, PostPublishArgs},
-    publish_command::{ALLOW_WARNINGS, CONFIRM_REMOVALS, print_warning},
+    publish_command::print_warning,
 };
 use crate::{
     api_path::node_path,

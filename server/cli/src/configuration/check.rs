@@ -1,6 +1,6 @@
 //! `config check`: checks with a manager whether a document could be published.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::collections::BTreeMap;
 
 use anyhow::ensure;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -8,13 +8,14 @@ use http::{Method, StatusCode};
 use krakend_api as api;
 use krakend_log::print_stderr;
 
-use super::source::ConfigSourceArgs;
+use super::draft::{CONFIRM_REMOVALS, Draft, DraftArgs};
 use crate::{
     api_path::{fleet_path, with_query},
+    changes::fetch_owner,
     client::{ApiClient, ApiRequest},
     output::OutputFormat,
     response_error::has_status,
-    rollout::StartRolloutArgs,
+    rollout::is_interactive_caller,
     tables,
     teams::ensure_team_exists,
 };
@@ -24,51 +25,41 @@ const MAX_FILE_CHECK_BYTES: usize = 16 << 20;
 
 #[derive(clap::Args)]
 pub struct CheckArgs {
-    /// Configuration file or directory; `-` reads standard input
-    file: PathBuf,
-    /// Fleet to use
-    #[arg(long, default_value = "default")]
-    pub fleet: String,
-    /// The file has only this team's endpoints
-    #[arg(long)]
-    team: Option<String>,
-    /// Version that your edit started from; fails if the edit would drop a later change
-    #[arg(long, value_name = "VERSION", conflicts_with = "team", value_parser = super::parse_version)]
-    base: Option<u64>,
-    /// Check as for `config publish --retry`
-    #[arg(long)]
-    retry: bool,
     #[command(flatten)]
-    start: Box<StartRolloutArgs>,
-    #[command(flatten)]
-    reading: Box<ConfigSourceArgs>,
+    pub draft: DraftArgs,
+    /// Check as for `config publish --if-changed`, which compares with what this token published last
+    #[arg(long)]
+    if_changed: bool,
 }
 
 impl CheckArgs {
     pub async fn run(mut self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
-        let declared = super::expectations::read_from_directory(&self.file)?;
-        self.start.expect.extend(declared);
-        let Self { file, fleet, .. } = &self;
-        ensure_team_exists(client, fleet, self.team.as_deref()).await?;
-        let source = self.reading.read(client, file, fleet, output).await?;
-        if self.team.is_some() {
+        ensure_team_exists(client, &self.draft.fleet, self.draft.team.as_deref()).await?;
+        let Draft {
+            source, parameters, ..
+        } = self.draft.read(client, self.if_changed, output).await?;
+        let DraftArgs {
+            file, fleet, team, ..
+        } = &self.draft;
+        if team.is_some() {
             // The manager checks the specs against the grant.
             source.store_reviewable(client, fleet).await?;
         }
         source.check_files(client, fleet, output).await?;
         let query = [
             ("summary", Some((output == OutputFormat::Table).to_string())),
-            (
-                "allow_warnings",
-                self.reading.allow_warnings.then(|| "true".into()),
-            ),
-            ("retry", self.retry.then(|| "true".into())),
-            ("team", self.team.clone()),
-            ("base", self.base.map(|number| number.to_string())),
+            ("team", team.clone()),
+            ("team_base", team.as_ref().and(self.draft.base.clone())),
         ];
         let mut path = vec![with_query(&fleet_path(fleet, "/check"), &query)];
-        // Managers before 0.4.0 do not know `attended` here, and a freeze is only a warning.
-        path.extend(self.start.query_parameters(false));
+        path.extend(parameters);
+        // Managers that predict nothing refuse `attended` here.
+        let is_attended =
+            is_interactive_caller() && fetch_owner(client, fleet, team.as_deref()).await?.is_some();
+        path.extend(self.draft.start.query_parameters(is_attended));
+        if self.draft.yes {
+            path.push(CONFIRM_REMOVALS.into());
+        }
         let request = ApiRequest {
             method: Method::POST,
             path: path.join("&"),
@@ -88,7 +79,7 @@ impl CheckArgs {
         };
         output.print(&checked.findings, |findings| {
             let mut lines = tables::findings(findings, &checked.summary);
-            let publisher = self.team.as_ref().map(|team| format!(" by team {team}"));
+            let publisher = team.as_ref().map(|team| format!(" by team {team}"));
             let is_refused = checked
                 .prediction
                 .as_ref()

@@ -23,7 +23,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 pub struct PublishCondition {
     /// Publish only if the fleet has no version, or only versions that every node refused. Waits up to 5 minutes for the managers,
     /// the fleet and the token to become available
-    #[arg(long, conflicts_with_all = ["if_changed", "parent"])]
+    #[arg(long, conflicts_with_all = ["if_changed", "parent", "team"])]
     pub if_empty: bool,
     /// Publish only if the content differs from what this token published last, so that a repeated job does not undo an abort or
     /// a rollback. If it is unchanged, --wait reports that change's outcome. Waits for the managers like --if-empty

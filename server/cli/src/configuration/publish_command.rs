@@ -1,121 +1,62 @@
 //! `config publish`: publishes a document as a fleet's next version.
 
-use std::path::PathBuf;
-
 use krakend_api as api;
 use krakend_log::print_stderr;
 
 use super::{
-    commit::CommitArgs,
     condition::{self, EarlierVersion, PublishCondition},
     diff_request::DiffRequest,
+    draft::{CONFIRM_REMOVALS, Draft, DraftArgs},
     expectations,
     publish::{self, PostPublishArgs, PublishReport},
     released_jobs, removed_endpoints,
-    source::{ConfigSourceArgs, ConfigWithFiles},
 };
 use crate::{
-    api_path::{fleet_path, percent_encode},
-    changes::fetch_owner,
+    api_path::percent_encode,
     client::ApiClient,
     output::{EXIT_USAGE, ExitCodeError, OutputFormat},
-    policy,
     rollout::StartRolloutArgs,
     teams::publish::TeamClient,
 };
 
-pub(super) const CONFIRM_REMOVALS: &str = "confirm_removals=true";
-pub(super) const ALLOW_WARNINGS: &str = "allow_warnings=true";
-
 #[derive(clap::Args)]
 pub struct PublishArgs {
-    /// Configuration file, or a directory with the configuration and the files that it references; `-` reads standard input
-    file: PathBuf,
-    /// Fleet to use
-    #[arg(long, default_value = "default")]
-    pub fleet: String,
-    /// Description to show in the version list
-    #[arg(short, long, default_value = "", hide_default_value = true)]
-    message: String,
+    #[command(flatten)]
+    pub draft: DraftArgs,
     /// Version that your edit is based on, by number or digest; publishing fails if there is a newer one
     /// [default: the newest]
-    #[arg(long, value_name = "VERSION")]
+    #[arg(long, value_name = "VERSION", conflicts_with = "team")]
     parent: Option<String>,
-    /// Version that your edit started from; publishing fails only if the edit would drop a later change. With --team, the digest
-    /// that `config export --team` prints
-    #[arg(long, value_name = "VERSION")]
-    base: Option<String>,
-    /// Replace only this team's endpoints, through the fleet's queue; the file has nothing but `endpoints`
-    #[arg(long, conflicts_with_all = ["parent", "if_empty", "allow_warnings"])]
-    team: Option<String>,
-    /// Publish content again although it has failed a canary, or was rejected or rolled back
-    #[arg(long)]
-    retry: bool,
-    /// If the fleet enforces a policy, leave out the flags that override it instead of failing
-    #[arg(long, help_heading = policy::HEADING)]
-    defer_to_policy: bool,
-    #[command(flatten)]
-    commit: CommitArgs,
-    /// Remove endpoints without confirmation, and do not count requests for them against a staged rollout; confirmation is only
-    /// requested at a terminal
-    #[arg(short, long)]
-    yes: bool,
     #[command(flatten)]
     condition: PublishCondition,
     #[command(flatten)]
     after: PostPublishArgs,
-    #[command(flatten)]
-    start: Box<StartRolloutArgs>,
-    #[command(flatten)]
-    reading: Box<ConfigSourceArgs>,
 }
 
 impl PublishArgs {
     pub async fn run(mut self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
-        self.start
-            .expect
-            .extend(expectations::read_from_directory(&self.file)?);
-        let fleet = self.fleet.as_str();
-        self.condition.await_fleet(client, fleet, output).await?;
-        if self.team.is_some() && self.start.changes_rollout() {
-            let text = "teams share their rollouts, so only the fleet's policy applies: leave out the rollout flags, except --expect and --now";
+        if self.draft.team.is_some() && self.draft.reading.allow_warnings {
+            let text = "--allow-warnings cannot be used with --team: correct the finding, or ask the platform";
             return Err(ExitCodeError::with_code(EXIT_USAGE, text));
         }
-        if self.defer_to_policy
-            && policy::lookup::fetch(client, fleet)
-                .await?
-                .enforcement
-                .is_some()
-        {
-            self.start.defer_to_policy();
-        }
-        let source = self.reading.read(client, &self.file, fleet, output).await?;
-        let mut owner = None;
-        if self.condition.if_changed || self.commit.commit.is_some() {
-            owner = fetch_owner(client, fleet, self.team.as_deref()).await?;
-        }
-        let mut parameters = self
-            .commit
-            .query_parameters(owner.as_ref(), &self.file, output)?;
-        parameters.extend(self.retry.then(|| "retry=true".to_owned()));
-        if self.condition.if_changed && (owner.is_some() || self.team.is_some()) {
-            parameters.push("if_changed=true".into());
-        }
-        match &self.team {
-            Some(team) => {
-                let team = TeamClient {
-                    client,
-                    fleet,
-                    team,
-                    output,
-                };
-                self.run_for_team(team, source, parameters, owner).await
-            }
-            None => {
-                self.run_for_platform(client, source, parameters, owner, output)
-                    .await
-            }
-        }
+        let condition = self.condition;
+        condition
+            .await_fleet(client, &self.draft.fleet, output)
+            .await?;
+        let draft = self
+            .draft
+            .read(client, condition.if_changed, output)
+            .await?;
+        let Some(team) = &self.draft.team else {
+            return self.run_for_platform(client, draft, output).await;
+        };
+        let team = TeamClient {
+            client,
+            fleet: &self.draft.fleet,
+            team,
+            output,
+        };
+        self.run_for_team(team, draft).await
     }
 
     /// The version that makes publishing unnecessary, where the managers do not decide that.
@@ -125,13 +66,14 @@ impl PublishArgs {
         document: &[u8],
         is_released_job: bool,
     ) -> anyhow::Result<Option<EarlierVersion>> {
-        let fleet = self.fleet.as_str();
+        let fleet = self.draft.fleet.as_str();
         let mut version = None;
         if self.condition.if_empty {
             version = condition::accepted_version(client, fleet).await?;
         } else if is_released_job {
-            version = released_jobs::repeated_version(client, fleet, document, &self.start.expect)
-                .await?;
+            version =
+                released_jobs::repeated_version(client, fleet, document, &self.draft.start.expect)
+                    .await?;
         }
         match version {
             Some(version) => Ok(Some(
@@ -144,12 +86,14 @@ impl PublishArgs {
     async fn run_for_platform(
         mut self,
         client: &ApiClient,
-        source: ConfigWithFiles,
-        mut parameters: Vec<String>,
-        owner: Option<api::Owner>,
+        Draft {
+            source,
+            mut parameters,
+            owner,
+        }: Draft,
         output: OutputFormat,
     ) -> anyhow::Result<()> {
-        let fleet = &self.fleet.clone();
+        let fleet = &self.draft.fleet.clone();
         let Self {
             condition, after, ..
         } = self;
@@ -172,26 +116,11 @@ impl PublishArgs {
         source.check_files(client, fleet, output).await?;
         if is_released_job {
             let reverted = released_jobs::revert_expectations(client, fleet, document).await?;
-            self.start.expect.extend(reverted);
+            self.draft.start.expect.extend(reverted);
             parameters.push(released_jobs::OWN_VERSION.into());
         }
-        parameters.extend(self.start.prepare(client, fleet).await?);
-        parameters.extend(
-            self.reading
-                .allow_warnings
-                .then(|| ALLOW_WARNINGS.to_owned()),
-        );
-        if let Some(base) = &self.base {
-            let base = super::parse_version(base).map_err(|cause| {
-                ExitCodeError::with_code(EXIT_USAGE, format!("--base {base}: {cause}"))
-            })?;
-            // A manager that does not know `base` would ignore it. This path is as new as it.
-            client
-                .get::<api::TeamList>(&fleet_path(fleet, "/teams?limit=1"))
-                .await?;
-            parameters.push(format!("base={base}"));
-        }
-        let mut confirmed = self.yes;
+        parameters.extend(self.draft.start.prepare(client, fleet).await?);
+        let mut confirmed = self.draft.yes;
         // If the document is invalid, the publish request will report that.
         if self.previews(output)
             && let Ok(diff) = removed_endpoints::diff_against_served(client, document, fleet).await
@@ -205,7 +134,7 @@ impl PublishArgs {
             client,
             document.clone(),
             fleet,
-            &self.message,
+            &self.draft.message,
             parent.as_deref(),
             &parameters,
         );
@@ -231,7 +160,7 @@ impl PublishArgs {
                 .await;
         }
         let report = publish::print_report(client, fleet, &published, "", after, output).await?;
-        print_warning(&published, &report, &self.start, confirmed, output);
+        print_warning(&published, &report, &self.draft.start, confirmed, output);
         if output == OutputFormat::Table && !published.unchanged && published.rollout.is_none() {
             offer_policy(client, fleet).await;
         }
@@ -239,7 +168,7 @@ impl PublishArgs {
     }
 
     fn prompts(&self, output: OutputFormat) -> bool {
-        !self.yes && removed_endpoints::can_prompt(output)
+        !self.draft.yes && removed_endpoints::can_prompt(output)
     }
 
     /// A job's content may be unchanged, and then removes nothing.
@@ -250,9 +179,11 @@ impl PublishArgs {
     async fn run_for_team(
         &self,
         team: TeamClient<'_>,
-        source: ConfigWithFiles,
-        mut parameters: Vec<String>,
-        owner: Option<api::Owner>,
+        Draft {
+            source,
+            mut parameters,
+            owner,
+        }: Draft,
     ) -> anyhow::Result<()> {
         let TeamClient {
             client,
@@ -260,9 +191,9 @@ impl PublishArgs {
             output,
             ..
         } = team;
-        parameters.extend(self.start.prepare(client, fleet).await?);
+        parameters.extend(self.draft.start.prepare(client, fleet).await?);
         source.store(client, fleet).await?;
-        let mut confirmed = self.yes;
+        let mut confirmed = self.draft.yes;
         let mut changes = Vec::new();
         let request = DiffRequest {
             fleet,
@@ -280,16 +211,16 @@ impl PublishArgs {
                         .await?;
             }
             changes.push(publish::format_team_changes(&diff));
-            let mut declared = self.start.expect.clone();
+            let mut declared = self.draft.start.expect.clone();
             declared.extend(confirmed.then(|| "removed".to_owned()));
             changes.extend(expectations::format_undeclared(&diff, &declared));
         }
         parameters.extend(confirmed.then(|| CONFIRM_REMOVALS.to_owned()));
-        if let Some(base) = &self.base {
+        if let Some(base) = &self.draft.base {
             parameters.push(format!("base={}", percent_encode(base)));
         }
         let receipt = team
-            .publish(source.document, &self.message, &parameters)
+            .publish(source.document, &self.draft.message, &parameters)
             .await?;
         team.report(&receipt, &changes, owner.as_ref(), self.after)
             .await

@@ -6,7 +6,7 @@ use super::{
     AuthorInput, CHANGE_LEVEL, Change, ChangeEffect, ChangeId, ChangeKind, ChangeReceipt,
     ChangeStatus, Owner,
 };
-use crate::{ClusterState, CommandError, FleetName, Rollout, VersionStatus};
+use crate::{ClusterState, CommandError, FleetName, Rollout, VersionRecord, VersionStatus};
 
 /// The effect of undoing an owner's last change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -151,7 +151,6 @@ impl ClusterState {
         let is_undoable = |change: &Change| matches!(change.request.kind, ChangeKind::Publish(_));
         let is_serving = serving.is_some_and(|serving| serving.id == last.id);
         let reason = match last.previous {
-            _ if last.is_outdated => format!("{} is older than its newest paths", last.subject()),
             Some(number)
                 if (is_serving && is_undoable(last)) || self.is_refused_by_nodes(fleet, last) =>
             {
@@ -165,12 +164,7 @@ impl ClusterState {
             _ => last.describe(),
         };
         let advice = match serving {
-            Some(serving)
-                if !is_serving
-                    && is_undoable(serving)
-                    && serving.previous.is_some()
-                    && !serving.is_outdated =>
-            {
+            Some(serving) if !is_serving && is_undoable(serving) && serving.previous.is_some() => {
                 format!(
                     "To undo change {0}, which serves, pass `--change {0}`",
                     serving.id
@@ -202,19 +196,51 @@ impl ClusterState {
         }
     }
 
-    /// The versions that pending changes and each owner's undo need.
-    pub(crate) fn versions_of_changes(&self, fleet: &FleetName) -> impl Iterator<Item = u64> {
-        self.changes(fleet).filter_map(move |change| {
-            if change.status.is_pending() && !change.rules().is_batched {
-                return change.version;
+    /// The versions that pending changes and each owner's undo need. The platform retains both sides
+    /// of its change, because any new team takes paths from it.
+    pub(crate) fn versions_of_changes(&self, fleet: &FleetName) -> Vec<u64> {
+        let mut needed = Vec::new();
+        for change in self.changes(fleet) {
+            let own = change.version.filter(|_| !change.rules().is_batched);
+            let serving = self.serving_change(fleet, change.owner());
+            let is_serving = serving.is_some_and(|serving| serving.id == change.id);
+            if change.status.is_pending() {
+                needed.extend(own);
+                needed.extend(own.map(|number| self.replaced_version(fleet, number)));
+            } else if change.previous.is_some()
+                && (is_serving || self.is_refused_by_nodes(fleet, change))
+            {
+                needed.extend(own);
+                needed.extend(change.previous);
             }
-            let is_serving = self
-                .serving_change(fleet, change.owner())
-                .is_some_and(|serving| serving.id == change.id);
-            change
-                .previous
-                .filter(|_| is_serving || self.is_refused_by_nodes(fleet, change))
-        })
+        }
+        needed
+    }
+
+    /// The status that users see, which follows the changes that made the version. The stored one is
+    /// that of the whole document, which any owner's undo rolls back.
+    pub fn listed_status(&self, version: &VersionRecord) -> VersionStatus {
+        let VersionRecord { fleet, number, .. } = version;
+        let stored = self.version_status(fleet, *number);
+        if !self.has_change_level()
+            || matches!(stored, VersionStatus::Staged | VersionStatus::Refused)
+        {
+            return stored;
+        }
+        let parts = version
+            .parts
+            .values()
+            .filter_map(|id| self.changes.get(fleet, id));
+        let own = Vec::from_iter(parts.filter(|change| change.version == Some(*number)));
+        let is_reverted = own
+            .iter()
+            .all(|change| matches!(change.status, ChangeStatus::Reverted { .. }));
+        match stored {
+            _ if own.is_empty() => stored,
+            _ if is_reverted => VersionStatus::RolledBack,
+            VersionStatus::RolledBack => VersionStatus::Served,
+            _ => stored,
+        }
     }
 
     /// Whether a version has a part of these owners' that has been rolled back.

@@ -6,6 +6,7 @@
 
 mod gate;
 mod history;
+mod moved_prefixes;
 mod queue;
 mod request;
 mod rules;
@@ -18,6 +19,7 @@ use crate::{Digest, FleetName, Identity, Millis, RecordKey};
 pub(crate) use gate::PolicyBinding;
 pub use gate::{Decision, Proposal, Submitter};
 pub use history::UndoTarget;
+pub use moved_prefixes::{MovedPrefixes, PrefixSet};
 pub(crate) use queue::{BatchProgress, culprit};
 pub use queue::{QueueBlocker, QueueStep, STALL_TIMEOUT_MS};
 pub use request::{
@@ -50,8 +52,7 @@ pub struct Change {
     pub rollout: Option<u64>,
     /// The version that has the owner's part from before this change.
     pub previous: Option<u64>,
-    /// Whether its owner has gained paths since. Starting or undoing it would overwrite those.
-    pub is_outdated: bool,
+    pub moved: MovedPrefixes,
     /// Why it had to queue again, if it had to.
     pub requeue_reason: Option<String>,
     /// Only changes of the same group roll out together. New ones are in group 0, and a bisection
@@ -120,6 +121,8 @@ pub(crate) struct AuthorInput {
 pub(crate) struct ChangeCounters {
     pub last_of_platform: u64,
     pub last_of_teams: u64,
+    /// The rollout numbers up to this one may have been used before a restore.
+    pub last_lost_rollout: u64,
     /// The newest version at the last time that a team lost a prefix.
     pub released_at: u64,
 }
@@ -187,7 +190,7 @@ impl Change {
             version: None,
             rollout: None,
             previous: None,
-            is_outdated: false,
+            moved: MovedPrefixes::default(),
             requeue_reason: None,
             group: 0,
         }

@@ -111,6 +111,7 @@ impl ClusterState {
         let newest = self.fleet(fleet).map_or(0, |record| record.newest);
         let serving = self.serving_version(fleet);
         let is_composed = change.version == Some(newest)
+            && change.moved.is_empty()
             && [newest, self.replaced_version(fleet, newest)].contains(&serving);
         !change.rules().has_content || (is_composed && !change.rules().is_batched)
     }

@@ -114,7 +114,7 @@ pub struct Commit {
     pub after: Option<String>,
 }
 
-/// What becomes of content that has been submitted before.
+/// The treatment of content that has been submitted before.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Repetition {
     /// Nothing happens if it serves or is pending.
@@ -135,7 +135,7 @@ pub enum ChangeContent {
     },
     Document(Box<ComposedVersion>),
     /// The content of an earlier attempt.
-    Version(u64),
+    Retry(ChangeId),
 }
 
 /// A team's part, from which the leader composes a version.
@@ -245,6 +245,11 @@ impl ChangeRequest {
 }
 
 impl ContentDigests {
+    /// Whether the earlier request had the same content, even if a prefix has moved since.
+    pub(crate) fn repeats(&self, earlier: &Self) -> bool {
+        self.input == earlier.input || [Some(self.part), self.legacy].contains(&Some(earlier.part))
+    }
+
     /// The digests of content that is known only as a whole.
     pub fn of_whole(digest: Digest) -> Self {
         Self {

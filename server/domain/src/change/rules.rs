@@ -14,7 +14,7 @@ pub struct Rules {
     pub(crate) is_reviewed: bool,
 }
 
-/// What a change does while another rollout is under way.
+/// The behaviour of a change while another rollout is under way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WhenBusy {
     Interrupt,

@@ -1,5 +1,7 @@
 //! Starts a new epoch, in which a new group continues with the state of a restored or recovered one.
 
+use std::time::Duration;
+
 use super::{ApplyTransaction, ClusterState};
 use crate::{
     ActiveSecretRecord, CommandError, CommandOutput, EventKind, FormerGroup, ManagerId, NewEpoch,
@@ -39,6 +41,11 @@ impl ApplyTransaction<'_> {
             return Err(CommandError::EpochTooLow {
                 least: self.state.meta.epoch + 1,
             });
+        }
+        if self.state.has_change_level() {
+            self.skip_lost_numbers(Duration::from_millis(
+                self.entry_time_ms.saturating_sub(self.previous_time_ms),
+            ));
         }
         // Accept the entry's timestamp however far ahead it is: an operator issued this command, and the state may be days old.
         self.state.clock.hold = None;

@@ -62,6 +62,11 @@ impl ClusterState {
         self.rollouts.of(fleet).rev()
     }
 
+    pub(super) fn last_rollout_id(&self, fleet: &FleetName) -> u64 {
+        let newest = self.rollouts(fleet).next().map_or(0, |newest| newest.id);
+        newest.max(self.counters(fleet).last_lost_rollout)
+    }
+
     pub fn rollout(&self, fleet: &FleetName, id: u64) -> Option<&Arc<Rollout>> {
         self.rollouts.get(fleet, &id)
     }
@@ -172,10 +177,7 @@ impl ApplyTransaction<'_> {
         let plan = plan_batches(state, fleet, new.change, &new.options, canaries);
         Rollout {
             fleet: fleet.clone(),
-            id: state
-                .rollouts(fleet)
-                .next()
-                .map_or(1, |newest| newest.id + 1),
+            id: state.last_rollout_id(fleet) + 1,
             revision: 0,
             change: new.change,
             version: new.version,

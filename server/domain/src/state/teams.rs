@@ -202,17 +202,7 @@ impl ApplyTransaction<'_> {
                 )));
             }
         }
-        if let Some(before) = self.state.team(fleet, name).cloned()
-            && before.prefixes != team.prefixes
-        {
-            self.ensure_nothing_pending(fleet, name)?;
-            if !team.prefixes.iter().all(|prefix| before.owns(prefix)) {
-                self.record_gain(fleet, &Owner::Team(name.into()));
-            }
-            if !before.prefixes.iter().all(|prefix| team.owns(prefix)) {
-                self.record_gain(fleet, &Owner::Platform);
-            }
-        }
+        self.move_prefixes(fleet, name, team)?;
         let key = (fleet.clone(), name.to_owned());
         self.state.teams.insert(key, Arc::new(team.clone()));
         self.mark_changed(RecordKey::Team(fleet.clone(), name.into()));
@@ -221,17 +211,48 @@ impl ApplyTransaction<'_> {
         Ok(CommandOutput::Done)
     }
 
-    /// An owner's earlier changes know nothing of the paths that it gains.
-    fn record_gain(&mut self, fleet: &FleetName, owner: &Owner) {
-        if !self.state.has_change_level() {
-            return self.record_legacy_gain(fleet, owner);
+    /// Records on the changes of the team and of the platform which prefixes move between them.
+    fn move_prefixes(
+        &mut self,
+        fleet: &FleetName,
+        name: &str,
+        after: &Team,
+    ) -> Result<(), CommandError> {
+        let stored = self.state.team(fleet, name).cloned();
+        let before = stored.clone().unwrap_or_default();
+        if before.prefixes == after.prefixes {
+            return Ok(());
         }
-        self.outdate_changes(fleet, owner);
-        if *owner == Owner::Platform {
+        self.ensure_nothing_pending(fleet, name)?;
+        let adopted = Vec::from_iter(after.prefixes.iter().filter(|prefix| !before.owns(prefix)));
+        let released = Vec::from_iter(before.prefixes.iter().filter(|prefix| !after.owns(prefix)));
+        for (owner, gained, lost) in [
+            (Owner::Team(name.into()), &adopted, &released),
+            (Owner::Platform, &released, &adopted),
+        ] {
+            if !self.state.has_change_level() {
+                if stored.is_some() && !gained.is_empty() {
+                    self.record_legacy_gain(fleet, &owner);
+                }
+                continue;
+            }
+            let publications = self
+                .state
+                .changes_of(fleet, &owner)
+                .filter(|change| !change.request.kind.is_rollback());
+            for id in Vec::from_iter(publications.map(|change| change.id)) {
+                self.state.changes.update(fleet, &id, |change| {
+                    change.moved.gained.extend(gained.iter().copied());
+                    change.moved.lost.extend(lost.iter().copied());
+                });
+            }
+        }
+        if self.state.has_change_level() && !released.is_empty() {
             let mut counters = self.state.counters(fleet);
             counters.released_at = self.state.fleet(fleet).map_or(0, |record| record.newest);
             self.state.change_counters.insert(fleet, (), counters);
         }
+        Ok(())
     }
 
     /// A pending change replaces everything under the prefixes that its team had.
@@ -254,8 +275,7 @@ impl ApplyTransaction<'_> {
         by: &str,
     ) -> Result<CommandOutput, CommandError> {
         self.state.require_team(fleet, name)?;
-        self.ensure_nothing_pending(fleet, name)?;
-        self.record_gain(fleet, &Owner::Platform);
+        self.move_prefixes(fleet, name, &Team::default())?;
         self.forget_adoption(fleet, name);
         let owner = Owner::Team(name.into());
         for id in Vec::from_iter(self.state.changes_of(fleet, &owner).map(|change| change.id)) {

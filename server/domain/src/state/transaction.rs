@@ -19,6 +19,8 @@ pub(super) struct ApplyTransaction<'a> {
     pub(super) index: u64,
     /// The state's time after the entry's timestamp has been taken into account.
     pub(super) now: Millis,
+    /// The state's time before this entry.
+    pub(super) previous_time_ms: Millis,
     /// The entry's raw timestamp, whether or not it was accepted.
     pub(super) entry_time_ms: Millis,
     events: Vec<ClusterEvent>,
@@ -37,6 +39,7 @@ impl<'a> ApplyTransaction<'a> {
     pub(super) fn begin(state: &'a mut ClusterState, index: u64, entry: &LogEntry) -> Self {
         let mut tx = Self {
             now: state.meta.time_ms,
+            previous_time_ms: state.meta.time_ms,
             state,
             index,
             entry_time_ms: entry.time_ms,

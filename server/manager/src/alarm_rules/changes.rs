@@ -80,6 +80,11 @@ fn alarm(kind: AlarmKind, fleet: &FleetName, change: &Change) -> Option<ActiveAl
         Owner::Platform => IncidentSubject::Rollout(change.rollout?),
         Owner::Team(team) => IncidentSubject::Team(team.clone()),
     };
-    let alarm = ActiveAlarm::new(kind, change.status_since_ms, change.describe());
+    let mut origin = format!("submitted by {}", change.request.author);
+    if let Some(commit) = &change.request.commit {
+        origin.push_str(&format!(", commit {:.12}", commit.id));
+    }
+    let description = format!("{} ({origin})", change.describe());
+    let alarm = ActiveAlarm::new(kind, change.status_since_ms, description);
     Some(alarm.fleet(fleet).subject(subject))
 }

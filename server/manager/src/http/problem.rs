@@ -151,9 +151,9 @@ impl From<CommandError> for ApiError {
             CommandError::Frozen { .. } | CommandError::FrozenForTeams { .. } => {
                 (StatusCode::CONFLICT, "frozen")
             }
-            CommandError::FailedContent { .. } | CommandError::BarredContent(_) => {
-                (StatusCode::CONFLICT, "failed-content")
-            }
+            CommandError::FailedContent { .. }
+            | CommandError::BarredContent(_)
+            | CommandError::BarredVersion(_) => (StatusCode::CONFLICT, "failed-content"),
             CommandError::TeamState(_) => (StatusCode::CONFLICT, "team-state"),
             CommandError::StaleCommit { .. } => (StatusCode::CONFLICT, "stale-commit"),
             CommandError::NoSuchTeamChange(_) | CommandError::NoSuchPlatformChange(_) => {

@@ -212,7 +212,7 @@ pub fn version(state: &ClusterState, version: &VersionRecord) -> api::VersionSum
         size_bytes: version.size_bytes,
         pruned: !version.has_document(),
         rollout_phase: rollout.map(|it| super::handlers::staged::rollout_view::phase(state, it)),
-        status: Some(match state.version_status(&version.fleet, version.number) {
+        status: Some(match state.listed_status(version) {
             VersionStatus::Staged => api::VersionStatus::Staged,
             VersionStatus::Ordered => api::VersionStatus::Ordered,
             VersionStatus::Served => api::VersionStatus::Served,

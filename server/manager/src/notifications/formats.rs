@@ -188,14 +188,18 @@ impl NotificationBuilder<'_> {
         } else {
             "/incidents".into()
         };
-        let path = match &incident.key.fleet {
+        let query = match &incident.key.fleet {
             Some(fleet) if *fleet != krakend_domain::FleetName::default_fleet() => {
-                format!("{path}?fleet={fleet}")
+                format!("?fleet={fleet}")
             }
-            _ => path,
+            _ => String::new(),
         };
         let base = self.config.dashboard_url.as_ref();
         let incident = self.incidents.to_api(incident);
+        let reviewed = incident
+            .remedies
+            .iter()
+            .find_map(|remedy| remedy.change.as_ref());
         api::Notification {
             runbook_url: base
                 .zip(incident.runbook_url.as_ref())
@@ -210,7 +214,10 @@ impl NotificationBuilder<'_> {
             timestamp: rfc3339(self.incidents.now),
             group_id: self.group_id(),
             incident_uid,
-            url: base.map(|base| format!("{base}{path}")),
+            url: base.map(|base| format!("{base}{path}{query}")),
+            review_url: base
+                .zip(reviewed)
+                .map(|(base, id)| format!("{base}/configuration/changes/{id}{query}")),
             incident,
         }
     }
@@ -320,6 +327,9 @@ impl NotificationBuilder<'_> {
         if let Some(url) = &notification.url {
             alert["generatorURL"] = url.as_str().into();
         }
+        if let Some(url) = &notification.review_url {
+            alert["annotations"]["review_url"] = url.as_str().into();
+        }
         if let Some(url) = &notification.runbook_url {
             alert["annotations"]["runbook_url"] = url.as_str().into();
         }
@@ -334,6 +344,7 @@ struct Link<'a> {
 
 fn links(notification: &api::Notification) -> impl Iterator<Item = Link<'_>> {
     let links = [
+        (&notification.review_url, "Review the change"),
         (&notification.url, "Open the incident"),
         (&notification.runbook_url, "Runbook"),
     ];

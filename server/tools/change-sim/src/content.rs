@@ -70,6 +70,11 @@ impl Content {
         self.0 % 6 == 3
     }
 
+    /// For the platform, the content that it also has at the path of the team `billing`.
+    pub fn billing_endpoint(self) -> Option<Self> {
+        (self.0 % 6 == 2).then_some(self)
+    }
+
     pub fn document(self, slot: Slot) -> Vec<u8> {
         let hosts = json!([format!("http://{HOST}")]);
         let mut backend = json!({ "url_pattern": format!("/{}", self.0) });
@@ -80,6 +85,10 @@ impl Content {
             json!({ "endpoints": [{ "endpoint": slot.path(), "backend": [backend] }] });
         if slot == Slot::Platform {
             document["version"] = 3.into();
+            if self.billing_endpoint().is_some() {
+                let billing = json!({ "endpoint": Slot::Billing.path(), "backend": [backend] });
+                document["endpoints"] = json!([document["endpoints"][0], billing]);
+            }
             if self.has_default_host() {
                 document["host"] = hosts;
             }

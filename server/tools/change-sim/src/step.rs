@@ -231,7 +231,7 @@ impl StepGenerator {
             Step::SetNodes(self.choose(&[0, 1, 2, 2, 3])),
             Step::Publish(first),
             Step::Work(1),
-            Step::SetBillingTeam(self.random.random_bool(0.8)),
+            Step::SetBillingTeam(self.random.random_bool(0.65)),
             self.policy(),
             self.enforcement(),
         ]
@@ -242,7 +242,7 @@ impl StepGenerator {
         let actor = self.choose(&Actor::ALL);
         let person = self.choose(&Actor::PEOPLE);
         let pick = self.random.random_range(0..12);
-        match self.random.random_range(0..200) {
+        match self.random.random_range(0..205) {
             0..36 => Step::Publish(self.publication()),
             36..44 => Step::CheckAndPublish(self.publication()),
             44..49 => Step::Revert {
@@ -279,7 +279,7 @@ impl StepGenerator {
             121..123 => self.policy(),
             123..126 => self.enforcement(),
             126..133 => Step::SetFreeze(self.random.random_bool(0.5)),
-            133..135 => Step::SetBillingTeam(self.random.random_bool(0.5)),
+            133..135 | 200..205 => Step::SetBillingTeam(self.random.random_bool(0.5)),
             135..138 => Step::SetNodes(self.choose(&[0, 1, 2, 3])),
             138..140 => Step::SetTraffic(self.random.random_bool(0.6)),
             140..144 => Step::Prune,

@@ -59,7 +59,7 @@ impl<'a> Proposal<'a> {
             is_served: match content {
                 ChangeContent::Endpoints { is_served, .. } => *is_served,
                 ChangeContent::Document(version) => state.serves(fleet, version.publication.digest),
-                ChangeContent::None | ChangeContent::Version(_) => false,
+                ChangeContent::None | ChangeContent::Retry(_) => false,
             },
             stored: None,
         }
@@ -105,7 +105,7 @@ impl<'a> Proposal<'a> {
         })
     }
 
-    /// Rejects a change that rests on an owner, a commit or prefixes that are no longer there.
+    /// Rejects a change that rests on an owner or a commit that is out of date.
     fn ensure_current(&self) -> Result<(), CommandError> {
         let Self { state, fleet, .. } = *self;
         let owner = self.request.kind.owner();
@@ -115,13 +115,8 @@ impl<'a> Proposal<'a> {
                 "fleet {fleet} has no version yet: publish one first"
             )));
         }
-        if let Some(stored) = self.stored {
-            if !stored.is_outdated {
-                return Ok(());
-            }
-            let text =
-                "it would overwrite endpoints that a team has given up since: publish it again";
-            return Err(owner.error(text.into()));
+        if self.stored.is_some() {
+            return Ok(());
         }
         let last = state.last_commit(fleet, owner).unwrap_or_default();
         match &self.request.commit {
@@ -246,8 +241,10 @@ impl<'a> Proposal<'a> {
     /// A caller who can do something about a blocker learns of it at once.
     fn ensure_may_wait(&self, blocker: Option<&QueueBlocker>) -> Result<(), CommandError> {
         let Self { state, fleet, .. } = *self;
+        let offers_now =
+            !(self.submitter.has_grant || self.rules.is_batched || self.request.kind.is_rollback());
         match (blocker, self.running()) {
-            (Some(QueueBlocker::Frozen { .. }), _) if self.rules.is_batched => {
+            (Some(QueueBlocker::Frozen { .. }), _) if !offers_now => {
                 let frozen = state.ensure_unfrozen(fleet, &self.request.options);
                 frozen.map_err(CommandError::without_advice_to_skip)
             }

@@ -44,9 +44,9 @@ impl<'a> Proposal<'a> {
                     && !pending.request.options.attended
                     && state.freeze(fleet).is_some()));
         let is_unchanged = request.kind == pending.request.kind
-            && self.has_content_of(pending)
+            && request.digests.repeats(&pending.request.digests)
             && !(self.is_served || is_hastened || self.adds_options(pending))
-            && !pending.is_outdated
+            && pending.moved.gained.is_empty()
             && !state.is_barred(fleet, pending);
         is_unchanged.then(|| state.receipt(fleet, pending, ChangeEffect::Unchanged))
     }
@@ -82,11 +82,6 @@ impl<'a> Proposal<'a> {
         Some(state.receipt(fleet, earlier, ChangeEffect::Unchanged))
     }
 
-    fn has_content_of(&self, earlier: &Change) -> bool {
-        let digests = self.request.digests;
-        [Some(digests.part), digests.legacy].contains(&Some(earlier.request.digests.part))
-    }
-
     /// Whether the request could get further than the earlier one. A job that merely runs again has
     /// the same options.
     fn adds_options(&self, earlier: &Change) -> bool {
@@ -111,7 +106,7 @@ impl<'a> Proposal<'a> {
             return Vec::new();
         }
         let own = state.changes_replaced_by(fleet, &request.kind);
-        let mut same = own.filter(|earlier| self.has_content_of(earlier));
+        let mut same = own.filter(|earlier| request.digests.repeats(&earlier.request.digests));
         let mut found = Vec::from_iter(same.next());
         found.extend(same.filter(|earlier| state.is_barred(fleet, earlier)));
         if let ChangeKind::Restore(number) = request.kind
@@ -143,10 +138,12 @@ impl<'a> Proposal<'a> {
         else {
             return Ok(());
         };
-        match state.barred_rollout(fleet, barred) {
-            Some(rollout) => Err(state.failed_content_error(rollout)),
-            None => Err(CommandError::BarredContent(barred.describe())),
-        }
+        // Each error names a way to retry that this caller has.
+        Err(match state.barred_rollout(fleet, barred) {
+            Some(rollout) if !self.submitter.has_grant => state.failed_content_error(rollout),
+            _ if request.kind.is_rollback() => CommandError::BarredVersion(barred.describe()),
+            _ => CommandError::BarredContent(barred.describe()),
+        })
     }
 
     /// Whether the request, or a change of the fleet's thresholds, answers what stopped this content.
@@ -174,8 +171,7 @@ impl<'a> Proposal<'a> {
     /// The identities that cannot approve it. Content that nobody has approved keeps its authors, who could
     /// otherwise approve it as soon as a colleague submits it again.
     pub(crate) fn authors(&self) -> Vec<Identity> {
-        let mut authors = Vec::new();
-        let mut is_own = true;
+        let mut authors = Vec::from_iter(self.submitter.identity.clone());
         for earlier in self.predecessors() {
             let is_approved = earlier
                 .approval
@@ -185,21 +181,15 @@ impl<'a> Proposal<'a> {
                 earlier.status,
                 ChangeStatus::Served | ChangeStatus::Reverted { .. }
             );
-            if !is_approved && !has_served {
-                authors.extend(earlier.authors.iter().cloned());
-                is_own &= self.adds_options(earlier);
+            if is_approved || has_served {
+                continue;
+            }
+            for author in &earlier.authors {
+                if !authors.contains(author) {
+                    authors.push(author.clone());
+                }
             }
         }
-        // Returning the whole fleet to a version is a decision of its own.
-        if is_own || authors.is_empty() || self.request.kind.is_rollback() {
-            authors.extend(self.submitter.identity.clone());
-        }
-        let mut distinct = Vec::new();
-        for author in authors {
-            if !distinct.contains(&author) {
-                distinct.push(author);
-            }
-        }
-        distinct
+        authors
     }
 }

@@ -85,7 +85,7 @@ fn a_later_version_of_the_platform_replaces_the_interrupted_one() {
 }
 
 #[test]
-fn prefixes_wait_for_pending_publications_and_a_new_one_ends_the_way_back() {
+fn prefixes_wait_for_pending_publications_and_earlier_changes_record_a_new_one() {
     let mut world = with_served_publication();
     world.submit("a", 2);
     let widen = set_prefixes("a", &["/a", "/shop"]);
@@ -94,7 +94,11 @@ fn prefixes_wait_for_pending_publications_and_a_new_one_ends_the_way_back() {
     world.run_queue(100, &[]);
     assert_eq!(previous_part(&world), Some(2));
     world.apply_ok(widen);
-    assert_eq!(previous_part(&world), None);
+    let serving = world
+        .state
+        .serving_change(&fleet(), &crate::Owner::Team("a".into()));
+    let gained = &serving.expect("it serves").moved.gained;
+    assert!(gained.covers("/shop/cart") && !gained.covers("/a/b"));
     world.submit("a", 3);
     world.run_queue(100, &[]);
     assert_eq!(previous_part(&world), Some(3));

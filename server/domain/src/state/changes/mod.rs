@@ -6,14 +6,17 @@ mod start;
 mod submit;
 mod summary;
 
+use std::time::Duration;
+
 use super::ApplyTransaction;
 use crate::{
-    Change, ChangeCommand, ChangeId, ChangeStatus, CommandError, CommandOutput, EventKind,
-    FleetName, Owner, Rollout, RolloutPhase, RolloutReason, Submitter, TeamContent,
+    Change, ChangeCommand, ChangeId, ChangeRequest, ChangeStatus, CommandError, CommandOutput,
+    EventKind, FleetName, Owner, Rollout, RolloutPhase, RolloutReason, Submitter, TeamContent,
 };
 
 /// An owner retains this many ended changes, and as many barred ones, besides the one that serves.
 const MAX_ENDED_CHANGES: usize = 20;
+const MIN_SKIPPED_NUMBERS: u64 = 1_000;
 
 impl ApplyTransaction<'_> {
     pub(super) fn apply_change_command(
@@ -66,6 +69,10 @@ impl ApplyTransaction<'_> {
         } else if status.is_waiting() && !change.rules().is_batched {
             change.rollout = Some(self.park_rollout(fleet, &change));
         }
+        if status == ChangeStatus::Served {
+            self.lift_content_bar(fleet, &change.request);
+            change.is_barred = false;
+        }
         let kind = match (change.owner(), &status) {
             (Owner::Platform, _) => EventKind::ChangeAdvanced,
             (_, ChangeStatus::Failed { .. } | ChangeStatus::Rejected { .. }) => {
@@ -108,19 +115,22 @@ impl ApplyTransaction<'_> {
         self.store_rollout(parked);
     }
 
-    /// Lets the change's content be submitted again.
-    pub(super) fn lift_bar(&mut self, fleet: &FleetName, change: &Change) {
-        if let Some(rollout) = self.state.barred_rollout(fleet, change) {
-            let rollout = Rollout::clone(rollout);
-            self.store_rollout(Rollout {
-                barred: false,
-                ..rollout
-            });
-        }
-        if change.is_barred {
-            self.state
-                .changes
-                .update(fleet, &change.id, |stored| stored.is_barred = false);
+    /// Lets the change's content be submitted again, whichever attempt has barred it.
+    pub(super) fn lift_content_bar(&mut self, fleet: &FleetName, request: &ChangeRequest) {
+        let own = self.state.changes_replaced_by(fleet, &request.kind);
+        let attempts = own.filter(|attempt| request.digests.repeats(&attempt.request.digests));
+        for attempt in Vec::from_iter(attempts.cloned()) {
+            if let Some(rollout) = self.state.barred_rollout(fleet, &attempt) {
+                self.store_rollout(Rollout {
+                    barred: false,
+                    ..Rollout::clone(rollout)
+                });
+            }
+            if attempt.is_barred {
+                self.state
+                    .changes
+                    .update(fleet, &attempt.id, |stored| stored.is_barred = false);
+            }
         }
     }
 
@@ -142,12 +152,17 @@ impl ApplyTransaction<'_> {
         }
     }
 
-    /// Marks the changes that know nothing of the paths that their owner has just gained.
-    pub(super) fn outdate_changes(&mut self, fleet: &FleetName, owner: &Owner) {
-        for id in Vec::from_iter(self.state.changes_of(fleet, owner).map(|change| change.id)) {
-            self.state
-                .changes
-                .update(fleet, &id, |change| change.is_outdated = true);
+    /// Skips the numbers that the former group may have used after this state, so that no approval
+    /// and no waiting job meets another change than the one it means. With one more for each lost
+    /// second, a second restore of the same backup also skips those of the first.
+    pub(super) fn skip_lost_numbers(&mut self, lost: Duration) {
+        let skipped = MIN_SKIPPED_NUMBERS + lost.as_secs();
+        for fleet in Vec::from_iter(self.state.fleets.keys().cloned()) {
+            let mut counters = self.state.counters(&fleet);
+            counters.last_of_platform += skipped;
+            counters.last_of_teams += skipped;
+            counters.last_lost_rollout = self.state.last_rollout_id(&fleet) + skipped;
+            self.state.change_counters.insert(&fleet, (), counters);
         }
     }
 }

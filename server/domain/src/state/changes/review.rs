@@ -23,7 +23,6 @@ impl ClusterState {
             && newest.id == change.id
             && change.rollout == Some(rollout.id)
             && !change.rules().is_batched
-            && !change.is_outdated
             && has_document;
         is_retryable.then_some(change)
     }
@@ -130,18 +129,15 @@ impl ApplyTransaction<'_> {
             let id = failed.id;
             let text = format!("{by} allowed the content of {} again", failed.subject());
             self.emit_rollout_event(&failed, EventKind::RolloutResumed, text);
-            for id in &failed.changes {
-                self.state
-                    .changes
-                    .update(&fleet, id, |change| change.is_barred = false);
-            }
+            let changes = Vec::from_iter(self.state.changes_in(&failed).cloned());
             failed.barred = false;
             self.store_rollout(failed);
+            for change in changes {
+                self.lift_content_bar(&fleet, &change.request);
+            }
             return Ok(id);
         };
-        let content = change
-            .version
-            .map_or(ChangeContent::None, ChangeContent::Version);
+        let content = ChangeContent::Retry(change.id);
         let mut request = change.request;
         let earlier = std::mem::replace(&mut request.judge, judge);
         request.author = by.into();

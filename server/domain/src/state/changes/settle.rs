@@ -256,8 +256,6 @@ impl ApplyTransaction<'_> {
         }
         for mut change in moved {
             let status = if change.status != ChangeStatus::Served {
-                self.lift_bar(fleet, &change);
-                change.is_barred = false;
                 ChangeStatus::Served
             } else if change.version.is_some_and(|number| {
                 self.state.version_status(fleet, number) == VersionStatus::Refused

@@ -4,8 +4,8 @@ use crate::state::ApplyTransaction;
 use crate::state::rollouts::NewRollout;
 use crate::{
     Change, ChangeId, ChangeKind, ChangeStatus, CommandError, ComposedVersion, Decision,
-    FailureAction, FleetName, Proposal, Rollout, RolloutChange, RolloutReason, VersionHistory,
-    VersionStatus,
+    FailureAction, FleetName, MovedPrefixes, Proposal, Rollout, RolloutChange, RolloutReason,
+    VersionHistory, VersionStatus,
 };
 
 impl ApplyTransaction<'_> {
@@ -99,6 +99,7 @@ impl ApplyTransaction<'_> {
         let number = self.add_version(version, &members, true);
         for member in &mut members {
             member.version = Some(number);
+            member.moved = MovedPrefixes::default();
         }
         self.start_changes(fleet, members, is_at_once || is_served, is_served);
         Ok(())
@@ -188,7 +189,7 @@ impl ApplyTransaction<'_> {
         for member in &mut members {
             self.supersede_changes(fleet, member, ChangeStatus::is_pending);
             if matches!(member.request.kind, ChangeKind::Publish(_)) {
-                member.previous = self.part_before(fleet, member, is_served);
+                self.record_way_back(fleet, member, is_served);
             }
         }
         let Some(first) = members.first().cloned() else {
@@ -223,23 +224,26 @@ impl ApplyTransaction<'_> {
     }
 
     /// Publishing the part that serves leaves the way back as it is.
-    fn part_before(&self, fleet: &FleetName, change: &Change, is_served: bool) -> Option<u64> {
-        let replaced = self.state.replaced_version(fleet, change.version?);
+    fn record_way_back(&self, fleet: &FleetName, change: &mut Change, is_served: bool) {
+        let replaced = self
+            .state
+            .replaced_version(fleet, change.version.unwrap_or_default());
         let before = self
             .state
             .change_in_version(fleet, change.owner(), replaced);
-        let is_repetition = is_served
-            || before.is_some_and(|before| {
-                !before.is_outdated && before.request.digests.part == change.request.digests.part
-            });
-        if !is_repetition {
-            return (replaced > 0).then_some(replaced);
+        let has_same_part = before.is_some_and(|before| {
+            before.moved.gained.is_empty()
+                && before.request.digests.part == change.request.digests.part
+        });
+        change.previous = None;
+        if !is_served && !has_same_part {
+            change.previous = (replaced > 0).then_some(replaced);
+        } else if let Some(before) = before
+            && !before.request.kind.is_rollback()
+        {
+            change.previous = before.previous;
+            change.moved = before.moved.clone();
         }
-        let before = before?;
-        if before.is_outdated || before.request.kind.is_rollback() {
-            return None;
-        }
-        before.previous
     }
 
     fn serve_at_once(&mut self, fleet: &FleetName, change: &Change) {

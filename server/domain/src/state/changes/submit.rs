@@ -82,7 +82,11 @@ impl ApplyTransaction<'_> {
         }
         match content {
             ChangeContent::None => {}
-            ChangeContent::Version(number) => change.version = Some(*number),
+            ChangeContent::Retry(earlier) => {
+                let earlier = self.state.change(fleet, *earlier)?;
+                change.version = earlier.version;
+                change.moved = earlier.moved.clone();
+            }
             ChangeContent::Endpoints { content, .. } => change.endpoints = content.clone(),
             ChangeContent::Document(version) => {
                 let number =
@@ -95,7 +99,7 @@ impl ApplyTransaction<'_> {
             self.state
                 .receipt(fleet, self.state.change(fleet, id)?, ChangeEffect::Created);
         // A retry of a rollout has no input of its own.
-        if !matches!(content, ChangeContent::Version(_)) {
+        if !matches!(content, ChangeContent::Retry(_)) {
             self.record_input(fleet, request, receipt);
         }
         self.prune_changes(fleet, request.kind.owner());
@@ -129,7 +133,8 @@ impl ApplyTransaction<'_> {
                     fleet.clone(),
                 )))
             }
-            ChangeContent::None | ChangeContent::Version(_) => Ok(()),
+            ChangeContent::Retry(earlier) => self.state.change(fleet, *earlier).map(drop),
+            ChangeContent::None => Ok(()),
         }
     }
 
@@ -153,14 +158,10 @@ impl ApplyTransaction<'_> {
         id
     }
 
-    /// The outcome of the new attempt replaces the earlier one's bar.
-    fn prepare_new_attempt(&mut self, fleet: &FleetName, change: &mut Change, earlier: &Change) {
+    fn prepare_new_attempt(&self, fleet: &FleetName, change: &mut Change, earlier: &Change) {
         if self.state.is_barred(fleet, earlier) {
             // Content that has failed before rolls out alone, so that it costs no other team a rollout.
             change.group = change.id.number();
-            if earlier.owner() == change.owner() {
-                self.lift_bar(fleet, earlier);
-            }
         }
         // Publishing pending content again must not skip its canary. But an admin may have allowed
         // those options only for that change.

@@ -7,7 +7,7 @@ use crate::change::{AuthorInput, ChangeCounters, OwnerRecord};
 use crate::state::{ApplyTransaction, ClusterState};
 use crate::{
     Approval, Change, ChangeId, ChangeKind, ChangeRequest, ChangeStatus, ContentDigests, FleetName,
-    Owner, ReviewStatus, Rollout, RolloutChange, RolloutPhase, RolloutReason, Submitter,
+    Owner, PrefixSet, ReviewStatus, Rollout, RolloutChange, RolloutPhase, RolloutReason, Submitter,
     VersionRecord, VersionStatus,
 };
 
@@ -26,6 +26,7 @@ impl ApplyTransaction<'_> {
             let counters = ChangeCounters {
                 last_of_platform: 0,
                 last_of_teams: queue.last_id,
+                last_lost_rollout: 0,
                 released_at: queue.released_at,
             };
             self.state.change_counters.insert(fleet, (), counters);
@@ -69,7 +70,6 @@ impl ApplyTransaction<'_> {
         for change in old.changes(fleet) {
             let mut change = Change::clone(change);
             let team = change.owner().team().unwrap_or_default().to_owned();
-            change.is_outdated = queue.adoptions.get(&team) >= Some(&change.id.number());
             if old
                 .serving_change(fleet, change.owner())
                 .is_some_and(|serving| serving.id == change.id)
@@ -111,13 +111,21 @@ impl ApplyTransaction<'_> {
             {
                 let id = self.next_change_id(fleet, &Owner::Platform);
                 let mut change = change_of_version(old, version, id);
-                change.is_outdated = number <= released_at;
+                // The released levels do not record which prefixes have moved, or when a team was added.
+                change
+                    .moved
+                    .lost
+                    .extend(old.teams(fleet).flat_map(|(_, team)| &team.prefixes));
+                if number <= released_at {
+                    change.moved.gained = PrefixSet::all_paths();
+                }
                 if old
                     .version(fleet, replaced)
                     .is_some_and(|replaced| replaced.digest == version.digest)
                 {
-                    let before = before
-                        .filter(|before| !before.request.kind.is_rollback() && !before.is_outdated);
+                    let before = before.filter(|before| {
+                        !before.request.kind.is_rollback() && before.moved.gained.is_empty()
+                    });
                     change.previous = before.and_then(|before| before.previous);
                 }
                 if let Some(rollout) = rollout {

@@ -32,6 +32,9 @@ pub enum Promise {
     RepeatedJobChangesNothing,
     CheckPredictsPublish,
     StateSurvivesFailover,
+    /// A change alters only its owner's endpoints, and never takes effect in part.
+    OwnersStayApart,
+    NumbersAreUsedOnce,
 }
 
 impl Promise {
@@ -65,7 +68,7 @@ pub(crate) fn require(holds: bool, promise: Promise, detail: impl FnOnce() -> St
     })
 }
 
-/// What has happened between two observations.
+/// The cause of the difference between two observations.
 #[derive(Clone, Debug)]
 pub enum Event {
     Published {
@@ -120,6 +123,12 @@ pub enum Intent {
     Restart,
 }
 
+#[derive(Clone, Copy, Debug)]
+struct EndpointChange {
+    before: Option<Content>,
+    after: Option<Content>,
+}
+
 /// An acknowledged request that made a change.
 #[derive(Clone, Debug)]
 pub struct Entry {
@@ -135,7 +144,11 @@ pub struct Entry {
     needs_canary_approval: bool,
     /// What served before it, and what it made of that.
     effect: Option<(View, View)>,
-    /// Whether its owner has since gained endpoints, or the fleet has gone back.
+    /// For the platform's publication, the endpoint of `billing` before it and in it.
+    billing: Option<EndpointChange>,
+    /// Whether `billing` has come or gone since.
+    has_seen_move: bool,
+    /// Whether its team has since been removed, or the fleet has gone back.
     is_disturbed: bool,
     /// Whether it serves because the fleet has returned to a version that has it.
     is_revived: bool,
@@ -147,6 +160,7 @@ pub struct Model {
     pub enforcement: Enforcement,
     pub is_frozen: bool,
     pub has_billing_team: bool,
+    pub is_released: bool,
     pub entries: Vec<Entry>,
     /// Each job's last acknowledged publication, if that had `if_changed`.
     pub jobs: BTreeMap<(Actor, Slot), Publication>,
@@ -167,6 +181,7 @@ impl Default for Model {
             enforcement: Enforcement::None,
             is_frozen: false,
             has_billing_team: false,
+            is_released: false,
             entries: Vec::new(),
             jobs: BTreeMap::new(),
             idle_jobs: BTreeSet::new(),
@@ -191,7 +206,7 @@ impl Model {
     fn with_publication(&self, view: View, slot: Slot, content: Content) -> View {
         let mut view = view.with(slot, Some(content));
         if slot == Slot::Platform && !self.has_billing_team {
-            view = view.with(Slot::Billing, None);
+            view = view.with(Slot::Billing, content.billing_endpoint());
         }
         view
     }
@@ -225,7 +240,16 @@ impl Model {
 
     /// The released level has no record of an input that made no change.
     pub fn raise_level(&mut self) {
+        self.is_released = false;
         self.jobs.retain(|job, _| !self.idle_jobs.contains(job));
+    }
+
+    /// The released level does not retain the version that the platform's undo needs.
+    pub fn prune(&mut self) {
+        for entry in &mut self.entries {
+            entry.is_disturbed |=
+                self.is_released && entry.slot == Slot::Platform && entry.effect.is_some();
+        }
     }
 
     pub fn set_billing_team(&mut self, exists: bool) {
@@ -238,7 +262,11 @@ impl Model {
         self.unapproved
             .retain(|(slot, _), _| *slot != Slot::Billing);
         for entry in &mut self.entries {
-            entry.is_disturbed |= !exists && entry.slot != Slot::Orders;
+            entry.has_seen_move = true;
+            // The released level does not record which paths the platform has gained.
+            let is_forgotten =
+                entry.slot == Slot::Billing || (self.is_released && entry.slot == Slot::Platform);
+            entry.is_disturbed |= !exists && is_forgotten;
         }
     }
 

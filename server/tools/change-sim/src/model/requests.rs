@@ -2,7 +2,7 @@
 
 use krakend_domain::{ChangeEffect, ChangeReceipt};
 
-use super::{Checked, Entry, Event, Intent, Model, Promise, require};
+use super::{Checked, EndpointChange, Entry, Event, Intent, Model, Promise, require};
 use crate::content::{Slot, View};
 use crate::observation::{Observation, Status};
 use crate::requests::Response;
@@ -61,6 +61,8 @@ impl Model {
                         _ => Flag::Retry,
                     },
                     author: failed.author,
+                    billing: failed.billing,
+                    has_seen_move: failed.has_seen_move,
                     ..Entry::new(receipt, actor, failed.slot, failed.intent)
                 }
             }
@@ -75,7 +77,14 @@ impl Model {
         if let Intent::Publish(content) = entry.intent {
             let first = self.unapproved.entry((entry.slot, content));
             entry.author = *first.or_insert(entry.author);
-            if is_retry {
+            if entry.slot == Slot::Platform && !is_retry {
+                let result = self.with_publication(self.seen.serving, entry.slot, content);
+                entry.billing = Some(EndpointChange {
+                    before: self.seen.serving.get(Slot::Billing),
+                    after: result.get(Slot::Billing),
+                });
+            }
+            if is_retry && self.is_released {
                 self.barred.remove(&(entry.slot, content));
             }
         }
@@ -150,7 +159,8 @@ impl Model {
             self.unapproved.remove(&(entry.slot, content));
         }
         require(
-            self.enforcement == Enforcement::None || actor != entry.author,
+            self.enforcement == Enforcement::None
+                || (actor != entry.author && (self.is_released || actor != entry.actor)),
             Promise::NobodyApprovesOwnContent,
             || format!("{actor:?} approved {entry:?}"),
         )
@@ -205,7 +215,11 @@ impl Model {
         }
         if receipt.effect == ChangeEffect::Created {
             self.idle_jobs.remove(&(actor, slot));
-            let was_barred = self.barred.remove(&(slot, content));
+            let was_barred = self.barred.contains(&(slot, content));
+            // The released level lifts a bar at the next attempt, whatever becomes of that.
+            if self.is_released {
+                self.barred.remove(&(slot, content));
+            }
             let is_lifted = !matches!(flag, Flag::None | Flag::Override | Flag::EvenIfUnchanged);
             require(
                 !was_barred || is_lifted || result == self.seen.serving,
@@ -271,7 +285,7 @@ impl Model {
                 .filter(|other| self.owner_of(*other) != slot);
             let spares_others = others.all(|other| now.serving.get(other) == before.get(other));
             let is_exact = match expected {
-                Some(expected) => now.serving == expected,
+                Some(expected) => now.serving == expected && spares_others,
                 None if named == Some(None) || is_revived || (is_undo_again && was_refused) => {
                     spares_others
                 }
@@ -299,6 +313,20 @@ impl Model {
         {
             return Ok(());
         }
+        let entry = &self.entries[index];
+        let alters_billing = entry
+            .effect
+            .is_some_and(|(earlier, _)| earlier.get(Slot::Billing) != before.get(Slot::Billing));
+        let is_billing_own =
+            !self.has_billing_team || expected.get(Slot::Billing) != before.get(Slot::Billing);
+        if slot == Slot::Platform
+            && entry.has_seen_move
+            && alters_billing
+            && is_billing_own
+            && refusal.text.contains(Slot::Billing.path())
+        {
+            return Ok(());
+        }
         let conflict = expected.team_without_host();
         let is_named =
             conflict.is_some_and(|team| team == slot || refusal.text.contains(team.path()));
@@ -316,8 +344,9 @@ impl Model {
         }
         let mut view = self.seen.serving;
         for endpoint in Slot::ALL {
-            if self.owner_of(endpoint) == entry.slot && before.get(endpoint) != after.get(endpoint)
-            {
+            // A team shares its version with others, and the platform does not.
+            let is_own = entry.slot == Slot::Platform || entry.slot == endpoint;
+            if is_own && before.get(endpoint) != after.get(endpoint) {
                 view = view.with(endpoint, before.get(endpoint));
             }
         }
@@ -338,6 +367,8 @@ impl Entry {
             is_overridden: false,
             needs_canary_approval: false,
             effect: None,
+            billing: None,
+            has_seen_move: false,
             is_disturbed: false,
             is_revived: false,
         }

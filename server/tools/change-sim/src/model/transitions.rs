@@ -112,6 +112,20 @@ impl Model {
                 )?;
             }
         }
+        if let Some(billing) = self.entries[index].billing {
+            let alters_billing = billing.after != billing.before
+                && billing.after != self.seen.serving.get(Slot::Billing);
+            require(
+                !(alters_billing && self.has_billing_team),
+                Promise::OwnersStayApart,
+                || {
+                    format!(
+                        "{:?} starts, although a team has adopted its endpoint",
+                        self.entries[index]
+                    )
+                },
+            )?;
+        }
         if self.is_way_back(index) {
             return Ok(());
         }
@@ -145,6 +159,7 @@ impl Model {
         let mut effect = Some((self.seen.serving, now.serving));
         let mut is_disturbed = false;
         let mut is_revived = false;
+        let mut has_seen_move = false;
         // Publishing what serves leaves the way back as it is.
         if matches!(self.entries[index].intent, Intent::Publish(_)) && self.is_way_back(index) {
             let mut served = self.entries_of(slot).rev().filter(|earlier| {
@@ -156,6 +171,7 @@ impl Model {
             effect = earlier.and_then(|earlier| earlier.effect);
             is_disturbed = earlier.is_some_and(|earlier| earlier.is_disturbed);
             is_revived = earlier.is_some_and(|earlier| earlier.is_revived);
+            has_seen_move = earlier.is_some_and(|earlier| earlier.has_seen_move);
         }
         // The version from before an older change may have been pruned.
         if matches!(self.entries[index].intent, Intent::Restore(_)) {
@@ -171,6 +187,7 @@ impl Model {
         entry.effect = effect;
         entry.is_disturbed |= is_disturbed;
         entry.is_revived = is_revived;
+        entry.has_seen_move |= has_seen_move;
         require(
             !entry.needs_canary_approval,
             Promise::ApprovalIsRequired,
@@ -276,9 +293,11 @@ impl Model {
                     && self.last_status(index).is_none_or(Status::is_pending));
             let has_content = match entry.intent {
                 Intent::Publish(own) if entry.slot == slot => content == Some(own),
-                // The platform's file has no endpoint of a former team.
                 Intent::Publish(_) => {
-                    entry.slot == Slot::Platform && slot == Slot::Billing && content.is_none()
+                    slot == Slot::Billing
+                        && entry.billing.is_some_and(|billing| {
+                            billing.after == content && billing.before != content
+                        })
                 }
                 // What an undo may restore is checked with its response.
                 Intent::Undo => entry.slot == self.owner_of(slot),

@@ -1,9 +1,11 @@
 //! Takes one step in the simulated fleet, and gives the model what came of it.
 
+use std::collections::BTreeSet;
+
 use krakend_domain::{
-    CanarySelector, Command, FEATURE_LEVEL, GatewayKind, MIN_KEEP_VERSIONS, MINUTE_MS, NewEpoch,
-    NewEpochReason, NodeCountOrPercent, PolicyEnforcement, RolloutAction, RolloutPolicy, Team,
-    TeamCommand,
+    CanarySelector, ChangeId, Command, FEATURE_LEVEL, GatewayKind, MIN_KEEP_VERSIONS, MINUTE_MS,
+    NewEpoch, NewEpochReason, NodeCountOrPercent, PolicyEnforcement, RolloutAction, RolloutPolicy,
+    Team, TeamCommand,
 };
 use uuid::Uuid;
 
@@ -27,6 +29,8 @@ pub struct Runner {
     model: Model,
     backup: Option<(Replica, Model)>,
     epoch: u64,
+    /// Unlike the model, users remember these across a restore.
+    used_ids: BTreeSet<ChangeId>,
     is_tracing: bool,
 }
 
@@ -59,6 +63,7 @@ impl Runner {
 
     pub fn bootstrap(&mut self, level: u32) {
         self.simulated.group.bootstrap(level);
+        self.model.is_released = level < FEATURE_LEVEL;
         self.set_team(Slot::Orders, true);
     }
 
@@ -101,7 +106,21 @@ impl Runner {
     }
 
     fn report(&mut self, event: &Event) -> Taken {
+        let known = self.model.entries.len();
         self.model.acknowledge(event);
+        if let Some(id) = self
+            .model
+            .entries
+            .get(known)
+            .and_then(|entry| entry.receipt.change)
+            && !self.model.is_released
+        {
+            require(
+                self.used_ids.insert(id),
+                Promise::NumbersAreUsedOnce,
+                || format!("{id} was another change before the restore"),
+            )?;
+        }
         let receipts = self.model.entries.iter().map(|entry| entry.receipt);
         let now = observe(&mut self.simulated, receipts);
         if self.is_tracing
@@ -335,10 +354,13 @@ impl Runner {
             }
             Step::SetNodes(count) => self.simulated.set_nodes(count),
             Step::SetTraffic(has_traffic) => self.simulated.is_quiet = !has_traffic,
-            Step::Prune => group.must(Command::PruneVersions {
-                fleet: fleet(),
-                keep: MIN_KEEP_VERSIONS,
-            }),
+            Step::Prune => {
+                self.model.prune();
+                group.must(Command::PruneVersions {
+                    fleet: fleet(),
+                    keep: MIN_KEEP_VERSIONS,
+                });
+            }
             Step::Backup => {
                 group.record(|_| LogItem::Backup);
                 self.backup = Some((group.replica.clone(), self.model.clone()));
@@ -381,6 +403,7 @@ impl Runner {
         group.replica = replica;
         self.model = model;
         self.epoch += 1;
+        group.now += MINUTE_MS;
         self.simulated.leading_since_ms = group.now;
         group.must(Command::BeginEpoch(NewEpoch {
             group_id: Uuid::from_u128(self.epoch.into()),

@@ -226,7 +226,7 @@ pub async fn approve(
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Rejection {
-    /// What the author should know
+    /// The explanation for the author
     #[schema(min_length = 1, max_length = 500)]
     reason: String,
 }

@@ -23,6 +23,8 @@ pub struct ConfigCheckQuery {
     summary: bool,
     /// The body has only this team's endpoints
     pub team: Option<String>,
+    /// With `team`, the `base` of the team's publication
+    pub team_base: Option<String>,
 }
 
 /// Converts a report to its API form: each individual finding, and a summary by kind.

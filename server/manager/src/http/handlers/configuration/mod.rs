@@ -252,7 +252,10 @@ pub async fn check(
         parent: api
             .group
             .inspect(|state| Some(state.newest_version(&fleet)?.digest)),
-        base: admission.base.map(DraftBase::Version),
+        base: match &query.team {
+            Some(_) => query.team_base.clone().map(DraftBase::Endpoints),
+            None => admission.base.map(DraftBase::Version),
+        },
         allow_warnings: admission.allow_warnings,
     };
     match publishing::check(&context, &draft).await {
