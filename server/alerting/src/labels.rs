@@ -66,7 +66,7 @@ pub fn matches_incident(
 fn owning_team<'s>(state: &'s ClusterState, key: &'s IncidentKey) -> Option<&'s String> {
     let fleet = key.fleet.as_ref()?;
     match &key.subject {
-        IncidentSubject::Team(name) => Some(name),
+        IncidentSubject::Team(name) | IncidentSubject::TeamChange { team: name, .. } => Some(name),
         IncidentSubject::Endpoint { path, .. } => state.team_of_path(fleet, path),
         IncidentSubject::Backend { host, .. } => state.team_of_host(fleet, host),
         IncidentSubject::Objective(name) => {

@@ -20,6 +20,7 @@ pub fn subject_name(state: &ClusterState, key: &IncidentKey) -> String {
         | IncidentSubject::Destination(name)
         | IncidentSubject::ApiKey(name)
         | IncidentSubject::Team(name)
+        | IncidentSubject::TeamChange { team: name, .. }
         | IncidentSubject::Objective(name) => name.clone(),
         IncidentSubject::Node(id) => {
             let name = state.node_name(*id);

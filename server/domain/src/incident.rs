@@ -65,6 +65,11 @@ pub enum IncidentSubject {
     ApiKey(String),
     /// A team of the fleet, by name, from feature level 13 on.
     Team(String),
+    /// A team's change, from feature level 14 on, so that each one is notified.
+    TeamChange {
+        team: String,
+        number: u64,
+    },
 }
 
 /// The identity of a problem. At most one incident with a given key is open.

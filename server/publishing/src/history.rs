@@ -87,7 +87,7 @@ impl FleetHistory<'_> {
         }
         let author = self.author(version);
         let message = format!(
-            "this replaces the unfinished rollout of v{version}, and drops what {author} did in it: {}",
+            "when it starts, this replaces the unfinished rollout of v{version}, and drops what {author} did in it: {}",
             list(&changes)
         );
         Some(warning("drops-rollout", message))

@@ -103,12 +103,34 @@ async fn find_repeated_job<C: AdmissionContext>(
     let content = ChangeContent::None;
     let repeated =
         Proposal::new(&state, &draft.fleet, &request, &submitter, &content).repeated_job();
-    Ok(repeated.map(|_| Submission {
+    let Some(receipt) = repeated else {
+        return Ok(None);
+    };
+    let earlier = receipt
+        .change
+        .and_then(|id| state.change(&draft.fleet, id).ok());
+    let mut warnings = ConfigReport::default();
+    if let Some(earlier) = earlier
+        && !earlier.moved.gained.is_empty()
+    {
+        let message = format!(
+            "{} has gained paths since change {}, and their endpoints stay as they are: publish once without `--if-changed` to replace them",
+            earlier.owner(),
+            earlier.id
+        );
+        warnings = ConfigReport::from_finding(Finding::new(
+            FindingSeverity::Warning,
+            "gained-paths",
+            String::new(),
+            message,
+        ));
+    }
+    Ok(Some(Submission {
         fleet: draft.fleet.clone(),
         request,
         content,
         precondition: None,
-        warnings: ConfigReport::default(),
+        warnings,
     }))
 }
 

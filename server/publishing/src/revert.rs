@@ -21,9 +21,14 @@ pub async fn declare_revert<C: AdmissionContext>(
         earlier.status == ChangeStatus::Served
             && earlier.request.digests.part == request.digests.part
     });
+    // A new declaration would lift the bar, which nobody has asked for.
+    let is_barred = !request.is_retry
+        && state.changes_of(fleet, &owner).any(|earlier| {
+            earlier.request.digests.part == request.digests.part && state.is_barred(fleet, earlier)
+        });
     // Under an enforced policy, nothing is declared that nobody has written.
     let is_job = request.repetition == Repetition::IfChanged && state.has_change_level();
-    if !is_job || !has_served || state.enforcement(fleet).is_some() {
+    if !is_job || !has_served || is_barred || state.enforcement(fleet).is_some() {
         return Ok(());
     }
     let document = document.clone();

@@ -6,6 +6,7 @@ use krakend_domain::{
     Owner, UndoTarget, VersionPublication,
 };
 use krakend_gateway::{ConfigReport, Finding, FindingSeverity};
+use krakend_teams::Composition;
 
 use crate::{
     AdmissionContext, AdmissionError, FleetComposer, Precondition, PublishContext, PublishError,
@@ -17,15 +18,13 @@ use crate::{
     validate_document,
 };
 
-/// Gives all nodes at once the serving version with the owner's previous part. Without
-/// `checks_grant`, a team gets back even adopted endpoints that are outside its grant.
+/// Gives all nodes at once the serving version with the owner's previous part.
 pub async fn undo<C: PublishContext>(
     context: &C,
     fleet: &FleetName,
     request: &ChangeRequest,
-    checks_grant: bool,
 ) -> Submitted<C> {
-    let prepare = || prepare_undo(context, fleet, request.clone(), checks_grant);
+    let prepare = || prepare_undo(context, fleet, request.clone());
     submit(context, prepare).await
 }
 
@@ -33,7 +32,6 @@ async fn prepare_undo<C: AdmissionContext>(
     context: &C,
     fleet: &FleetName,
     mut request: ChangeRequest,
-    checks_grant: bool,
 ) -> Result<Submission, PublishError<C::Error>> {
     let composer = FleetComposer::new(&context.latest_state().await?, fleet);
     let state = &composer.state;
@@ -62,6 +60,7 @@ async fn prepare_undo<C: AdmissionContext>(
             };
             request.message = format!("Roll {owner} back to its {part} in v{target}");
         }
+        let checks_grant = is_bound_by_grants(context, &composer);
         let reader = composer.clone();
         let compose = move || {
             if let Some(undone) = undone_change {
@@ -85,6 +84,13 @@ async fn prepare_undo<C: AdmissionContext>(
     })
 }
 
+/// Only an operator can bring back endpoints that are outside their team's grant, such as adopted ones.
+fn is_bound_by_grants<C: AdmissionContext>(context: &C, composer: &FleetComposer) -> bool {
+    context
+        .submitter(&composer.state, &composer.fleet)
+        .has_grant
+}
+
 /// Returns the digest of the owner's part in version `number`, and the serving document with it.
 fn with_previous_part<E>(
     composer: &FleetComposer,
@@ -98,13 +104,31 @@ fn with_previous_part<E>(
     };
     let previous = composer.endpoints_in(number, team)?;
     let mut composition = composer.serving()?;
-    let violations = composer.violations(team, &previous, &composition)?;
-    if checks_grant && !violations.is_empty() {
-        return Err(PublishError::Invalid(violation_report(violations)));
-    }
     let part = endpoints_digest(&previous)?;
     composition.replace(team, previous);
+    if checks_grant {
+        require_grant(composer, team, &composition)?;
+    }
     Ok((part, composition.into_document().into()))
+}
+
+fn require_grant<E>(
+    composer: &FleetComposer,
+    team: &str,
+    composition: &Composition,
+) -> Result<(), PublishError<E>> {
+    let endpoints = composition.team(team).cloned().unwrap_or_default();
+    let mut violations = composer.violations(team, &endpoints, composition)?;
+    if violations.is_empty() {
+        return Ok(());
+    }
+    for violation in &mut violations {
+        violation.message = format!(
+            "only an operator can restore these endpoints of team {team}: {}",
+            violation.message
+        );
+    }
+    Err(PublishError::Invalid(violation_report(violations)))
 }
 
 /// The other owners may have come to depend on what is undone. The refusal then names them.
@@ -181,11 +205,17 @@ async fn prepare_restore<C: AdmissionContext>(
     let mut precondition = None;
     if state.has_teams(fleet) {
         let composer = FleetComposer::new(&state, fleet);
-        warnings.prepend(
-            context
-                .run(move || team_warnings(&composer, number))
-                .await?,
-        );
+        let checks_grants = state.has_change_level() && is_bound_by_grants(context, &composer);
+        let compare = move || -> Result<_, PublishError<C::Error>> {
+            if checks_grants {
+                let restored = composer.split_version(number)?;
+                for team in composer.teams_differing_in(number)? {
+                    require_grant(&composer, &team, &restored)?;
+                }
+            }
+            Ok(team_warnings(&composer, number))
+        };
+        warnings.prepend(context.run(compare).await??);
         precondition = Some(Precondition::same_composition(&state, fleet));
     }
     if request.message.is_empty() {

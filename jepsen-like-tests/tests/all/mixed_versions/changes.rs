@@ -36,6 +36,11 @@ async fn a_canary_a_queue_and_a_job_s_last_input_survive_the_upgrade_and_the_rai
         endpoint("/orders/b", "/orders/2"),
     ];
     orders.publish(&fleet, &second, "", 0).await?;
+    assert_contains(&fleet.run("queue", 0).await?, &["orders", "queued"]);
+    assert_contains(
+        &fleet.run("queue show 2", 0).await?,
+        &["+ endpoint GET /orders/b"],
+    );
 
     restart_with_binary(&mut fleet.group, 0, &current).await?;
     fleet.group.leader().await?;

@@ -255,6 +255,8 @@ async fn only_an_operator_undoes_to_endpoints_outside_the_grant() -> Result<()> 
         file.display()
     );
     assert_contains(&fleet.run(&as_pipeline, 1).await?, &["must have"]);
+    let whole_fleet = format!("config rollback 1 --token-file {}", file.display());
+    assert_contains(&fleet.run(&whole_fleet, 1).await?, &["only an operator"]);
     fleet.run("config rollback --team users", 0).await?;
     Ok(())
 }
@@ -285,7 +287,7 @@ async fn a_change_and_its_undo_are_refused_by_name_if_a_team_has_adopted_their_e
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_check_takes_the_flags_of_a_job_and_predicts_its_repetition() -> Result<()> {
+async fn a_check_predicts_a_job_and_reviewers_are_notified_of_each_of_its_changes() -> Result<()> {
     let fleet = start_fleet(1).await?;
     let status = TestTeam::add(&fleet, "status").await?;
     fleet
@@ -295,8 +297,28 @@ async fn a_check_takes_the_flags_of_a_job_and_predicts_its_repetition() -> Resul
     let flags = "--if-changed --commit 9fceb02d";
     let check = format!("config check {} {flags}", status.draft(&endpoints)?);
     assert_contains(&fleet.run(&check, 0).await?, &["would wait for approval"]);
-    status.publish(&fleet, &endpoints, flags, 0).await?;
-    fleet.run("queue cancel 1", 0).await?;
+    let webhook = WebhookReceiver::start().await?;
+    fleet
+        .group
+        .put(
+            "/v1/notifications/reviewers",
+            &json!({"url": webhook.url()}),
+        )
+        .await?;
+    for (number, content) in [(1, &[endpoint("/status", "/users/2")]), (2, &endpoints)] {
+        status.publish(&fleet, content, flags, 0).await?;
+        let text = format!("change {number} of team status awaits approval");
+        until(&text, TIMEOUT, || async {
+            let bodies =
+                Value::from_iter(webhook.requests().into_iter().map(|request| request.body));
+            Ok(PollResult::ready_if(
+                bodies.to_string().contains(&text),
+                bodies,
+            ))
+        })
+        .await?;
+    }
+    fleet.run("queue cancel 2", 0).await?;
     assert_contains(&fleet.run(&check, 0).await?, &["would change nothing"]);
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! `queue …`: the changes of a fleet, whoever owns them.
 
 pub mod follow;
+mod released;
 mod review;
 pub mod undo;
 
@@ -161,7 +162,13 @@ impl QueueArgs {
         let path = |collection| with_query(&fleet_path(&self.fleet, collection), &query);
         let changes = client.get::<api::ChangeList>(&path("/changes")).await;
         if output == OutputFormat::Table {
-            return Ok(format_list(&changes?, &self.fleet));
+            let changes = match changes {
+                Err(error) if is_unknown_route(&error) => {
+                    released::list(client, &self.fleet, &path("/publications")).await?
+                }
+                changes => changes?,
+            };
+            return Ok(format_list(&changes, &self.fleet));
         }
         // Scripts take every id in `publications` for a team's.
         let mut printed: Value = client.get(&path("/publications")).await?;

@@ -154,6 +154,11 @@ impl PublishArgs {
             },
         };
         if let Some(owner) = owner.filter(|_| condition.if_changed && published.unchanged) {
+            if output == OutputFormat::Table {
+                for warning in crate::tables::findings(&published.warnings, &published.summary) {
+                    print_stderr!("{warning}");
+                }
+            }
             let earlier = EarlierVersion::of_change(client, fleet, published, &owner).await?;
             return condition
                 .report(client, fleet, earlier, after, output)

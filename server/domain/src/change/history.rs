@@ -151,14 +151,22 @@ impl ClusterState {
         let is_undoable = |change: &Change| matches!(change.request.kind, ChangeKind::Publish(_));
         let is_serving = serving.is_some_and(|serving| serving.id == last.id);
         let reason = match last.previous {
-            Some(number)
-                if (is_serving && is_undoable(last)) || self.is_refused_by_nodes(fleet, last) =>
-            {
+            _ if !is_serving && self.is_refused_by_nodes(fleet, last) => {
+                let number = self.serving_version(fleet);
+                return Ok(UndoTarget::Version {
+                    number,
+                    undone: last.id,
+                });
+            }
+            Some(number) if is_serving && is_undoable(last) => {
                 let undone = last.id;
                 return Ok(UndoTarget::Version { number, undone });
             }
             _ if last.request.kind.is_rollback() => {
                 format!("{} is a rollback itself", last.subject())
+            }
+            _ if last.repeats.is_some() => {
+                format!("{} has only repeated what served", last.subject())
             }
             _ if is_serving => format!("nothing is known from before {}", last.subject()),
             _ => last.describe(),
@@ -205,11 +213,9 @@ impl ClusterState {
             let serving = self.serving_change(fleet, change.owner());
             let is_serving = serving.is_some_and(|serving| serving.id == change.id);
             if change.status.is_pending() {
-                needed.extend(own);
+                needed.extend(change.version);
                 needed.extend(own.map(|number| self.replaced_version(fleet, number)));
-            } else if change.previous.is_some()
-                && (is_serving || self.is_refused_by_nodes(fleet, change))
-            {
+            } else if change.previous.is_some() && is_serving {
                 needed.extend(own);
                 needed.extend(change.previous);
             }

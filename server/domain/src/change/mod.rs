@@ -52,6 +52,8 @@ pub struct Change {
     pub rollout: Option<u64>,
     /// The version that has the owner's part from before this change.
     pub previous: Option<u64>,
+    /// The serving change whose content it has sent out again. The owner's part stays that change's.
+    pub repeats: Option<ChangeId>,
     pub moved: MovedPrefixes,
     /// Why it had to queue again, if it had to.
     pub requeue_reason: Option<String>,
@@ -190,6 +192,7 @@ impl Change {
             version: None,
             rollout: None,
             previous: None,
+            repeats: None,
             moved: MovedPrefixes::default(),
             requeue_reason: None,
             group: 0,

@@ -97,7 +97,10 @@ impl ClusterState {
         let serving = parts_of(self.serving_version(fleet)).into_iter().flatten();
         let reverted =
             serving.filter(|(owner, id)| target.and_then(|target| target.get(owner)) != Some(id));
-        reverted.filter_map(|(owner, _)| owner.team()).collect()
+        let names = reverted.filter_map(|(owner, _)| owner.team());
+        names
+            .filter(|name| self.team(fleet, name).is_some())
+            .collect()
     }
 
     /// The teams whose changes made this version.
@@ -239,7 +242,7 @@ impl ApplyTransaction<'_> {
             let publications = self
                 .state
                 .changes_of(fleet, &owner)
-                .filter(|change| !change.request.kind.is_rollback());
+                .filter(|change| change.request.kind.sets_part());
             for id in Vec::from_iter(publications.map(|change| change.id)) {
                 self.state.changes.update(fleet, &id, |change| {
                     change.moved.gained.extend(gained.iter().copied());

@@ -27,7 +27,7 @@ pub fn awaited_reviews(state: &ClusterState) -> Vec<ActiveAlarm> {
             change.id
         );
         Some(
-            alarm(kind, fleet, change)?
+            alarm(state, kind, fleet, change)?
                 .severity(IncidentSeverity::Info)
                 .advice(&advice),
         )
@@ -43,14 +43,14 @@ pub fn failures(state: &ClusterState, now: Millis) -> Vec<ActiveAlarm> {
                 AlarmKind::TeamPublicationFailed
             }
             // A rollout that has failed on the nodes raises its own alarm.
-            (Owner::Platform, Failed { .. } | Rejected { .. })
+            (Owner::Platform, Failed { .. })
                 if has_no_finding(state.rollout(fleet, change.rollout?)?) =>
             {
                 AlarmKind::RolloutRolledBack
             }
             _ => return None,
         };
-        alarm(kind, fleet, change)
+        alarm(state, kind, fleet, change)
     })
 }
 
@@ -75,9 +75,18 @@ fn newest_alarms(
     by_owner.into_values().collect()
 }
 
-fn alarm(kind: AlarmKind, fleet: &FleetName, change: &Change) -> Option<ActiveAlarm> {
+fn alarm(
+    state: &ClusterState,
+    kind: AlarmKind,
+    fleet: &FleetName,
+    change: &Change,
+) -> Option<ActiveAlarm> {
     let subject = match change.owner() {
         Owner::Platform => IncidentSubject::Rollout(change.rollout?),
+        Owner::Team(team) if state.has_change_level() => IncidentSubject::TeamChange {
+            team: team.clone(),
+            number: change.id.number(),
+        },
         Owner::Team(team) => IncidentSubject::Team(team.clone()),
     };
     let mut origin = format!("submitted by {}", change.request.author);

@@ -173,7 +173,7 @@ impl<'a> IncidentView<'a> {
             IncidentSubject::Manager(_) => named("manager"),
             IncidentSubject::Destination(_) => named("destination"),
             IncidentSubject::ApiKey(_) => named("api-key"),
-            IncidentSubject::Team(_) => named("team"),
+            IncidentSubject::Team(_) | IncidentSubject::TeamChange { .. } => named("team"),
             IncidentSubject::Objective(_) => named("objective"),
             IncidentSubject::Node(id) => api::IncidentSubject {
                 node_id: Some(id.0.to_string()),

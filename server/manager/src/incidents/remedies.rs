@@ -3,7 +3,7 @@
 use krakend_alerting::AlarmKind;
 use krakend_api::IncidentRemedy;
 use krakend_domain::{
-    ChangeStatus, ClusterState, FleetName, Incident, IncidentSeverity, IncidentStatus,
+    ChangeId, ChangeStatus, ClusterState, FleetName, Incident, IncidentSeverity, IncidentStatus,
     IncidentSubject, Millis, RolloutAction,
 };
 
@@ -63,6 +63,9 @@ impl IncidentView<'_> {
         let change = match (AlarmKind::of(&incident.key)?, &incident.key.subject) {
             (AlarmKind::TeamApprovalPending, IncidentSubject::Team(team)) => {
                 waiting.find(|change| change.owner().team() == Some(team))?
+            }
+            (AlarmKind::TeamApprovalPending, IncidentSubject::TeamChange { number, .. }) => {
+                waiting.find(|change| change.id == ChangeId::Team(*number))?
             }
             (AlarmKind::RolloutAwaitingApproval, IncidentSubject::Rollout(id)) => waiting
                 .find(|change| change.owner().team().is_none() && change.rollout == Some(*id))?,

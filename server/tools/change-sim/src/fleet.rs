@@ -146,7 +146,7 @@ impl SimulatedFleet {
         if rollout.is_finished() && !rollout.is_watched() {
             return None;
         }
-        let refusal = self.view(rollout.version).is_refused_by_nodes();
+        let refusal = rollout.is_in_progress() && self.view(rollout.version).is_refused_by_nodes();
         let refusal = refusal.then(|| String::from("a secret is missing"));
         let mut prepared = BTreeMap::new();
         if !self.group.state().awaits_review(&rollout) {

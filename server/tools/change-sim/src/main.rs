@@ -90,9 +90,7 @@ fn run_all(first: u64, count: u64, generate: impl Fn(u64) -> Sequence + Sync) ->
         if seed >= first + count {
             return;
         }
-        let result =
-            std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| generate(seed).run()));
-        let result = result.unwrap_or_else(|_| panic!("seed {seed} has panicked"));
+        let result = generate(seed).run();
         let mut tally = tally.lock().expect("no panic holds the lock");
         tally.log_entries += result.log_entries;
         tally.cut_short += u64::from(result.is_cut_short);

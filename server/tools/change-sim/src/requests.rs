@@ -127,7 +127,7 @@ pub fn check(group: &mut Group, publication: Publication) -> bool {
 pub fn undo(group: &mut Group, actor: Actor, slot: Slot, named: Option<ChangeId>) -> Response {
     let request = request(ChangeKind::Undo(slot.owner(), named), actor);
     let caller = Caller::new(group, Some(actor), false);
-    Ok(complete(publishing::undo(&caller, &fleet(), &request, true))?.change)
+    Ok(complete(publishing::undo(&caller, &fleet(), &request))?.change)
 }
 
 pub fn restore(group: &mut Group, actor: Actor, version: u64) -> Response {

@@ -2,10 +2,12 @@
 
 mod runner;
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::{collections::BTreeMap, fmt};
 
 use rand::Rng as _;
 
+use crate::model::require;
 use crate::recording::LogItem;
 use crate::step::{Step, StepGenerator};
 use crate::{PlantedFault, Promise};
@@ -77,7 +79,13 @@ impl Sequence {
         let mut result = RunResult::default();
         for step in self.steps.iter().chain(&Runner::DRAIN) {
             let is_released = runner.level() <= RELEASED_LEVEL;
-            let Err(violation) = runner.take(*step) else {
+            let taken = catch_unwind(AssertUnwindSafe(|| runner.take(*step)));
+            let panicked = |_| {
+                require(false, Promise::NothingPanics, || {
+                    format!("{step:?} has panicked")
+                })
+            };
+            let Err(violation) = taken.unwrap_or_else(panicked) else {
                 continue;
             };
             let can_go_on = violation.promise.is_about_refusals();

@@ -4,7 +4,18 @@ use krakend_change_sim::{Levels, PlantedFault, Promise, Sequence, recording};
 
 #[test]
 fn the_first_sequences_keep_every_promise() {
-    for seed in 0..150 {
+    // Each of these has found a fault of the product.
+    let regressions = [
+        2_952,
+        3_523,
+        4_533,
+        5_931,
+        7_028,
+        11_000,
+        13_706,
+        3_778_092_679,
+    ];
+    for seed in (0..150).chain(regressions) {
         let found = Sequence::generate(seed, Levels::Newest, None)
             .run()
             .violations;
@@ -47,18 +58,18 @@ fn the_model_finds_each_planted_fault() {
 #[test]
 fn the_model_finds_the_faults_of_the_released_level() {
     for (promise, seed) in [
-        (Promise::NothingReturnsUnasked, 69),
-        (Promise::ApprovalIsRequired, 5),
-        (Promise::NobodyApprovesOwnContent, 210),
+        (Promise::NothingReturnsUnasked, 8),
+        (Promise::ApprovalIsRequired, 4),
+        (Promise::NobodyApprovesOwnContent, 146),
         (Promise::DeclarationsCanBeApproved, 0),
-        (Promise::ReviewBlocksNobody, 0),
-        (Promise::FreezeHoldsPipelines, 791),
+        (Promise::ReviewBlocksNobody, 20),
+        (Promise::FreezeHoldsPipelines, 2263),
         (Promise::OwnerCanUndo, 1),
-        (Promise::UndoIsExact, 3),
-        (Promise::UrgentFixGoesFirst, 8),
-        (Promise::FailedContentIsBarred, 419),
-        (Promise::RepeatedJobChangesNothing, 12),
-        (Promise::CheckPredictsPublish, 1),
+        (Promise::UndoIsExact, 100),
+        (Promise::UrgentFixGoesFirst, 1),
+        (Promise::FailedContentIsBarred, 22),
+        (Promise::RepeatedJobChangesNothing, 6),
+        (Promise::CheckPredictsPublish, 0),
     ] {
         let found = Sequence::generate(seed, Levels::Released, None)
             .run()
@@ -72,7 +83,7 @@ fn the_model_finds_the_faults_of_the_released_level() {
 
 #[test]
 fn a_failure_is_shrunk_to_a_few_steps() {
-    let sequence = Sequence::generate(3, Levels::Released, None);
+    let sequence = Sequence::generate(100, Levels::Released, None);
     assert!(sequence.step_count() > 25);
     let shrunk = sequence.shrink(Promise::UndoIsExact);
     assert!(shrunk.step_count() <= 8, "{shrunk}");

@@ -102,7 +102,7 @@ impl<'a> Proposal<'a> {
             request,
             ..
         } = *self;
-        if !self.rules.has_content {
+        if !self.rules.has_content && !request.is_retry {
             return Vec::new();
         }
         let own = state.changes_replaced_by(fleet, &request.kind);

@@ -43,6 +43,7 @@ impl ApplyTransaction<'_> {
             if self.state.has_change_level() {
                 self.follow_rollouts(&fleet);
                 self.follow_serving_parts(&fleet);
+                self.interrupt_outdated_rollout(&fleet);
             } else {
                 self.settle_team_publications(&fleet);
             }
@@ -74,7 +75,9 @@ impl ApplyTransaction<'_> {
         let members = self.members(rollout);
         match (rollout.phase, &rollout.reason) {
             (RolloutPhase::Complete, _) => {
-                for member in members {
+                for mut member in members {
+                    // The nodes may have refused the version that it was composed from.
+                    member.previous = member.previous.and(Some(rollout.from));
                     self.set_change_status(fleet, member, ChangeStatus::Served);
                 }
             }
@@ -109,6 +112,33 @@ impl ApplyTransaction<'_> {
                 self.fail_members(fleet, members, &failure);
             }
             _ => {}
+        }
+    }
+
+    /// If nodes refuse the serving version, the fleet falls back beneath the next rollout. That must
+    /// not bring back the other owners' parts from which it was composed.
+    fn interrupt_outdated_rollout(&mut self, fleet: &FleetName) {
+        let Some(rollout) = self.state.latest_rollout(fleet).cloned() else {
+            return;
+        };
+        if rollout.is_finished()
+            || rollout.from == self.state.replaced_version(fleet, rollout.version)
+        {
+            return;
+        }
+        let members = self.members(&rollout);
+        let foreign_parts = |number| {
+            let mut parts = self.state.version(fleet, number)?.parts.clone();
+            parts.retain(|owner, _| members.iter().all(|member| member.owner() != owner));
+            Some(parts)
+        };
+        let is_composed = members.iter().any(|member| member.request.kind.sets_part());
+        if is_composed && foreign_parts(rollout.version) != foreign_parts(rollout.from) {
+            self.interrupt(
+                &rollout,
+                &format!("the fleet has gone over to v{}", rollout.from),
+            );
+            self.abort_rollout(&rollout, "the leader");
         }
     }
 
@@ -240,8 +270,10 @@ impl ApplyTransaction<'_> {
             let rollout = change.rollout.and_then(|id| self.state.rollout(fleet, id));
             // How it stands to what serves: older, the same, or newer.
             let position = match change.request.kind {
+                _ if change.repeats.is_some() && change.status != ChangeStatus::Served => continue,
                 ChangeKind::Publish(_) | ChangeKind::Undo(..) => {
-                    Some(&change.id).cmp(&serving.parts.get(change.owner()))
+                    Some(&change.repeats.unwrap_or(change.id))
+                        .cmp(&serving.parts.get(change.owner()))
                 }
                 ChangeKind::Restore(_) => change.version.cmp(&Some(serving.number)),
                 _ if rollout.is_some_and(|rollout| rollout.has_failed()) => {

@@ -173,7 +173,9 @@ impl ApplyTransaction<'_> {
             .filter(|change| change.request.kind.sets_part())
         {
             self.state.versions.update(fleet, &number, |version| {
-                version.parts.insert(change.owner().clone(), change.id);
+                version
+                    .parts
+                    .insert(change.owner().clone(), change.repeats.unwrap_or(change.id));
             });
         }
     }
@@ -205,9 +207,9 @@ impl ApplyTransaction<'_> {
             self.serve_at_once(fleet, &first);
         } else {
             // A parked rollout keeps its number, unless that would put it behind a later one.
-            let newest = self.state.rollouts(fleet).next().map(|newest| newest.id);
+            let newest = self.state.last_rollout_id(fleet);
             match parked {
-                Some(parked) if Some(parked.id) == newest => {
+                Some(parked) if parked.id == newest => {
                     self.state.rollouts.remove(fleet, &parked.id)
                 }
                 _ => self.end_parked_rollout(fleet, &first, &status),
@@ -236,13 +238,11 @@ impl ApplyTransaction<'_> {
                 && before.request.digests.part == change.request.digests.part
         });
         change.previous = None;
-        if !is_served && !has_same_part {
-            change.previous = (replaced > 0).then_some(replaced);
-        } else if let Some(before) = before
-            && !before.request.kind.is_rollback()
-        {
-            change.previous = before.previous;
-            change.moved = before.moved.clone();
+        change.repeats = None;
+        if is_served || has_same_part {
+            change.repeats = before.map(|before| before.id);
+        } else if replaced > 0 {
+            change.previous = Some(replaced);
         }
     }
 

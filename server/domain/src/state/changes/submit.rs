@@ -186,13 +186,16 @@ impl ApplyTransaction<'_> {
         if let ChangeKind::Undo(owner, named) = &change.request.kind
             && let Ok(UndoTarget::Version { number, undone }) =
                 self.state.undo_target(fleet, owner, *named)
-            && let Ok(undone) = self.state.change(fleet, undone)
         {
             change.previous = Some(number);
-            if undone.status == ChangeStatus::Served {
+            let own = self.state.changes_of(fleet, owner);
+            let reverted = own.filter(|own| {
+                own.status == ChangeStatus::Served && own.repeats.unwrap_or(own.id) == undone
+            });
+            for undone in Vec::from_iter(reverted.cloned()) {
                 let undone = Change {
                     is_barred: true,
-                    ..Change::clone(undone)
+                    ..Change::clone(&undone)
                 };
                 let version = self.state.fleet(fleet).map_or(0, |record| record.newest) + 1;
                 self.set_change_status(fleet, undone, ChangeStatus::Reverted { version });

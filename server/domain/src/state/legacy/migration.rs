@@ -123,15 +123,13 @@ impl ApplyTransaction<'_> {
                     .version(fleet, replaced)
                     .is_some_and(|replaced| replaced.digest == version.digest)
                 {
-                    let before = before.filter(|before| {
-                        !before.request.kind.is_rollback() && before.moved.gained.is_empty()
-                    });
-                    change.previous = before.and_then(|before| before.previous);
+                    change.previous = None;
+                    change.repeats = part;
                 }
                 if let Some(rollout) = rollout {
                     self.adopt_rollout(old, &mut change, rollout);
                 }
-                part = Some(id);
+                part = change.repeats.or(Some(id));
                 self.state.changes.insert(fleet, id, change);
             }
             self.state.versions.update(fleet, &number, |version| {

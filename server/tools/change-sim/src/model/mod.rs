@@ -35,6 +35,7 @@ pub enum Promise {
     /// A change alters only its owner's endpoints, and never takes effect in part.
     OwnersStayApart,
     NumbersAreUsedOnce,
+    NothingPanics,
 }
 
 impl Promise {
@@ -141,6 +142,8 @@ pub struct Entry {
     author: Actor,
     approvers: BTreeSet<Actor>,
     is_overridden: bool,
+    /// Whether it was submitted at the released level, which records only one author.
+    is_released: bool,
     needs_canary_approval: bool,
     /// What served before it, and what it made of that.
     effect: Option<(View, View)>,
@@ -238,10 +241,17 @@ impl Model {
         }
     }
 
-    /// The released level has no record of an input that made no change.
+    /// The released level has no record of an input that made no change, of its ignored endpoints,
+    /// or of the declarations of a version without a rollout.
     pub fn raise_level(&mut self) {
         self.is_released = false;
-        self.jobs.retain(|job, _| !self.idle_jobs.contains(job));
+        self.jobs.retain(|job, input| {
+            let is_partly_known = input.content.billing_endpoint().is_some()
+                || (input.flag != Flag::None && input.content.is_refused_by_nodes());
+            let is_forgotten =
+                self.idle_jobs.contains(job) || (input.slot == Slot::Platform && is_partly_known);
+            !is_forgotten
+        });
     }
 
     /// The released level does not retain the version that the platform's undo needs.

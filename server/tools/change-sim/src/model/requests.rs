@@ -55,12 +55,17 @@ impl Model {
                 receipt,
             } => {
                 let failed = &self.entries[entry];
+                let is_approved = failed.effect.is_some()
+                    || failed
+                        .approvers
+                        .iter()
+                        .any(|approver| *approver != failed.author);
                 Entry {
                     flag: match self.enforcement {
                         Enforcement::None => failed.flag,
                         _ => Flag::Retry,
                     },
-                    author: failed.author,
+                    author: if is_approved { actor } else { failed.author },
                     billing: failed.billing,
                     has_seen_move: failed.has_seen_move,
                     ..Entry::new(receipt, actor, failed.slot, failed.intent)
@@ -88,6 +93,7 @@ impl Model {
                 self.barred.remove(&(entry.slot, content));
             }
         }
+        entry.is_released = self.is_released;
         self.entries.push(entry);
     }
 
@@ -153,6 +159,11 @@ impl Model {
     fn approve(&mut self, actor: Actor, index: usize) -> Checked {
         let entry = &mut self.entries[index];
         entry.approvers.insert(actor);
+        if let Intent::Restore(target) = entry.intent {
+            self.unapproved.retain(|(slot, content), author| {
+                target.get(*slot) != Some(*content) || *author == actor
+            });
+        }
         if let Intent::Publish(content) = entry.intent
             && actor != entry.author
         {
@@ -160,7 +171,7 @@ impl Model {
         }
         require(
             self.enforcement == Enforcement::None
-                || (actor != entry.author && (self.is_released || actor != entry.actor)),
+                || (actor != entry.author && (entry.is_released || actor != entry.actor)),
             Promise::NobodyApprovesOwnContent,
             || format!("{actor:?} approved {entry:?}"),
         )
@@ -215,7 +226,11 @@ impl Model {
         }
         if receipt.effect == ChangeEffect::Created {
             self.idle_jobs.remove(&(actor, slot));
-            let was_barred = self.barred.contains(&(slot, content));
+            // The released level bars a whole document, which other teams make another one.
+            let is_recomposed = self.entries.iter().any(|entry| {
+                entry.is_released && entry.has_seen_move && entry.intent == Intent::Publish(content)
+            });
+            let was_barred = self.barred.contains(&(slot, content)) && !is_recomposed;
             // The released level lifts a bar at the next attempt, whatever becomes of that.
             if self.is_released {
                 self.barred.remove(&(slot, content));
@@ -365,6 +380,7 @@ impl Entry {
             author: actor,
             approvers: Default::default(),
             is_overridden: false,
+            is_released: false,
             needs_canary_approval: false,
             effect: None,
             billing: None,

@@ -27,7 +27,10 @@ impl Model {
             )?;
             // A pause holds one version. If that fails, the other teams in it go on.
             let was_paused = before == Some(Status::RollsOut { is_paused: true })
-                && !matches!(event, Event::Worked(Work::PreparationFailed));
+                && !matches!(
+                    event,
+                    Event::Worked(Work::PreparationFailed | Work::CanaryFailed)
+                );
             require(
                 !was_paused || !matches!(status, Status::Waits { .. }),
                 Promise::NothingReturnsUnasked,
@@ -112,6 +115,11 @@ impl Model {
                 )?;
             }
         }
+        if let Some(billing) = &mut self.entries[index].billing
+            && !self.has_billing_team
+        {
+            billing.before = self.seen.serving.get(Slot::Billing);
+        }
         if let Some(billing) = self.entries[index].billing {
             let alters_billing = billing.after != billing.before
                 && billing.after != self.seen.serving.get(Slot::Billing);
@@ -127,6 +135,7 @@ impl Model {
             )?;
         }
         if self.is_way_back(index) {
+            self.entries[index].needs_canary_approval = false;
             return Ok(());
         }
         let entry = &mut self.entries[index];
@@ -157,21 +166,11 @@ impl Model {
     fn check_served(&mut self, index: usize, now: &Observation) -> Checked {
         let slot = self.entries[index].slot;
         let mut effect = Some((self.seen.serving, now.serving));
-        let mut is_disturbed = false;
-        let mut is_revived = false;
-        let mut has_seen_move = false;
-        // Publishing what serves leaves the way back as it is.
+        // Publishing what serves leaves nothing to undo.
         if matches!(self.entries[index].intent, Intent::Publish(_)) && self.is_way_back(index) {
-            let mut served = self.entries_of(slot).rev().filter(|earlier| {
-                self.seen.statuses[*earlier] == Status::Served
-                    && !matches!(self.entries[*earlier].intent, Intent::Restore(_))
-            });
-            let earlier = served.next().map(|earlier| &self.entries[earlier]);
-            let earlier = earlier.filter(|earlier| earlier.intent != Intent::Undo);
-            effect = earlier.and_then(|earlier| earlier.effect);
-            is_disturbed = earlier.is_some_and(|earlier| earlier.is_disturbed);
-            is_revived = earlier.is_some_and(|earlier| earlier.is_revived);
-            has_seen_move = earlier.is_some_and(|earlier| earlier.has_seen_move);
+            effect = None;
+            // At the released level, a team's repetition takes over the earlier way back.
+            self.entries[index].is_revived = self.is_released;
         }
         // The version from before an older change may have been pruned.
         if matches!(self.entries[index].intent, Intent::Restore(_)) {
@@ -185,9 +184,6 @@ impl Model {
         }
         let entry = &mut self.entries[index];
         entry.effect = effect;
-        entry.is_disturbed |= is_disturbed;
-        entry.is_revived = is_revived;
-        entry.has_seen_move |= has_seen_move;
         require(
             !entry.needs_canary_approval,
             Promise::ApprovalIsRequired,
@@ -296,7 +292,8 @@ impl Model {
                 Intent::Publish(_) => {
                     slot == Slot::Billing
                         && entry.billing.is_some_and(|billing| {
-                            billing.after == content && billing.before != content
+                            billing.after == content
+                                && (billing.before != content || !self.has_billing_team)
                         })
                 }
                 // What an undo may restore is checked with its response.

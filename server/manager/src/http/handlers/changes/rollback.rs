@@ -17,7 +17,7 @@ use super::{created, find_change, parse_change_id, state_after};
 use crate::{
     http::{
         ApiContext,
-        auth::{caller::ApiCaller, permission::Permission},
+        auth::caller::ApiCaller,
         handlers::{
             configuration::{self, HttpPublishContext, parse_fleet_name, to_api_report},
             tokens::parse_json,
@@ -166,6 +166,6 @@ pub(super) async fn undo(
     let mut fingerprint = vec![caller.origin.request.as_bytes(), request.message.as_bytes()];
     fingerprint.extend(change.as_deref().map(str::as_bytes));
     let context = HttpPublishContext::new(api, caller, headers).with_writer(&fingerprint);
-    let checks_grant = !caller.may(Permission::Operate);
-    Ok(publishing::undo(&context, fleet, &request, checks_grant).await?)
+
+    Ok(publishing::undo(&context, fleet, &request).await?)
 }
