@@ -207,7 +207,7 @@ impl ClusterState {
     /// The versions that pending changes and each owner's undo need. The platform retains both sides
     /// of its change, because any new team takes paths from it.
     pub(crate) fn versions_of_changes(&self, fleet: &FleetName) -> Vec<u64> {
-        let mut needed = Vec::new();
+        let mut needed = self.inputs_known_as_a_whole(fleet);
         for change in self.changes(fleet) {
             let own = change.version.filter(|_| !change.rules().is_batched);
             let serving = self.serving_change(fleet, change.owner());

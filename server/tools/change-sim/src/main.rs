@@ -59,8 +59,9 @@ fn main() -> ExitCode {
         let shrunk = generate(*seed).shrink(*promise);
         let detail = &shrunk.run().violations[promise];
         println!(
-            "\n{promise:?} is broken by {} seeds. Seed {seed}, {shrunk}{detail}",
-            seeds.len()
+            "\n{promise:?} is broken by {} seeds, such as {:?}. Seed {seed}, {shrunk}{detail}",
+            seeds.len(),
+            Vec::from_iter(seeds.iter().take(10))
         );
     }
     let failed = BTreeSet::from_iter(tally.failures.values().flatten()).len();

@@ -69,6 +69,9 @@ impl ApplyTransaction<'_> {
         };
         for change in old.changes(fleet) {
             let mut change = Change::clone(change);
+            if let Some(approval) = &mut change.approval {
+                approval.is_by_author = approval.by == change.request.author;
+            }
             let team = change.owner().team().unwrap_or_default().to_owned();
             if old
                 .serving_change(fleet, change.owner())
@@ -269,6 +272,20 @@ fn change_of_version(old: &ClusterState, version: &VersionRecord, id: ChangeId) 
 }
 
 impl ClusterState {
+    /// The versions that must keep their documents, so that a manager can recognise the platform's jobs.
+    pub(crate) fn inputs_known_as_a_whole(&self, fleet: &FleetName) -> Vec<u64> {
+        let Some(record) = self.owners.get(fleet, &Owner::Platform) else {
+            return Vec::new();
+        };
+        let jobs = record
+            .inputs
+            .iter()
+            .filter(|input| input.is_job && self.has_teams(fleet));
+        let whole =
+            jobs.filter_map(|input| input.version.filter(|(_, digest)| *digest == input.digest));
+        whole.map(|(number, _)| number).collect()
+    }
+
     /// The versions from below the level that may have this author's last input, or barred content.
     /// Their digests cover the teams' endpoints too, so only a manager can compare a part with them.
     pub fn versions_known_as_a_whole(&self, fleet: &FleetName, author: &str) -> Vec<u64> {

@@ -245,6 +245,8 @@ impl Model {
     /// or of the declarations of a version without a rollout.
     pub fn raise_level(&mut self) {
         self.is_released = false;
+        // Nor does it always record the authors of earlier content.
+        self.unapproved.clear();
         self.jobs.retain(|job, input| {
             let is_partly_known = input.content.billing_endpoint().is_some()
                 || (input.flag != Flag::None && input.content.is_refused_by_nodes());
@@ -254,8 +256,10 @@ impl Model {
         });
     }
 
-    /// The released level does not retain the version that the platform's undo needs.
+    /// The released level does not retain the versions that the platform's undo and jobs need.
     pub fn prune(&mut self) {
+        self.jobs
+            .retain(|(_, slot), _| !self.is_released || *slot != Slot::Platform);
         for entry in &mut self.entries {
             entry.is_disturbed |=
                 self.is_released && entry.slot == Slot::Platform && entry.effect.is_some();

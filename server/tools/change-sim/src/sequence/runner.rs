@@ -86,6 +86,11 @@ impl Runner {
         let taken = match step {
             Step::Work(limit) => self.work(limit).map(drop),
             Step::WaitMinutes(minutes) => self.wait(minutes),
+            Step::RaiseLevel if self.has_unrequested_rollout() => {
+                require(false, Promise::NothingReturnsUnasked, || {
+                    "an interrupted rollout has returned".into()
+                })
+            }
             Step::Failover => {
                 self.simulated.leading_since_ms = self.simulated.group.now;
                 let is_whole = self.simulated.group.reload();
@@ -103,6 +108,19 @@ impl Runner {
             .group
             .record(|state| LogItem::Hash(hash(state)));
         taken
+    }
+
+    /// The model would see this fault of the released level only when it reaches a node.
+    fn has_unrequested_rollout(&self) -> bool {
+        let state = self.simulated.group.state();
+        state.latest_rollout(&fleet()).is_some_and(|rollout| {
+            let mut requested = self
+                .model
+                .entries
+                .iter()
+                .map(|entry| rollout_of(state, entry.receipt));
+            rollout.is_in_progress() && !requested.any(|id| id == Some(rollout.id))
+        })
     }
 
     fn report(&mut self, event: &Event) -> Taken {
