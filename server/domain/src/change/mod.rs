@@ -114,6 +114,8 @@ pub(crate) struct OwnerRecord {
 pub(crate) struct AuthorInput {
     pub author: String,
     pub digest: Digest,
+    /// See [`ChangeRequest::options_digest`]. Lower levels have not recorded it.
+    pub options: Option<Digest>,
     pub is_job: bool,
     pub change: Option<ChangeId>,
     pub version: Option<(u64, Digest)>,

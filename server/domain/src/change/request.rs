@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, fmt, str::FromStr};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 use crate::{
@@ -241,6 +242,19 @@ impl ChangeRequest {
             is_retry: false,
             repetition: Repetition::default(),
         }
+    }
+
+    /// Identifies the options that can get content further than an earlier attempt. A job that
+    /// merely runs again has the same.
+    pub(crate) fn options_digest(&self) -> Digest {
+        let options = &self.options;
+        let encoded = crate::record::encode(&(
+            &self.judge,
+            options.urgent.is_some(),
+            options.removals_confirmed,
+            options.policy.on_failure,
+        ));
+        Digest(Sha256::digest(encoded).into())
     }
 }
 

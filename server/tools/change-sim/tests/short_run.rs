@@ -13,6 +13,9 @@ fn the_first_sequences_keep_every_promise() {
         7_028,
         11_000,
         13_706,
+        706_004_983,
+        1_560_709_638,
+        1_560_721_213,
         3_778_092_679,
     ];
     for seed in (0..150).chain(regressions) {

@@ -76,14 +76,14 @@ impl<'a> Proposal<'a> {
         };
         let is_open =
             earlier.status.is_pending() || matches!(earlier.status, ChangeStatus::Failed { .. });
-        if is_open && self.adds_options(earlier) {
+        let has_same_options = input.options == Some(request.options_digest());
+        if is_open && !has_same_options && self.adds_options(earlier) {
             return None;
         }
         Some(state.receipt(fleet, earlier, ChangeEffect::Unchanged))
     }
 
-    /// Whether the request could get further than the earlier one. A job that merely runs again has
-    /// the same options.
+    /// Whether the request could get further than the earlier one.
     fn adds_options(&self, earlier: &Change) -> bool {
         let new = &self.request.options;
         let old = &earlier.request.options;

@@ -127,13 +127,8 @@ impl ApplyTransaction<'_> {
             return;
         }
         let members = self.members(&rollout);
-        let foreign_parts = |number| {
-            let mut parts = self.state.version(fleet, number)?.parts.clone();
-            parts.retain(|owner, _| members.iter().all(|member| member.owner() != owner));
-            Some(parts)
-        };
         let is_composed = members.iter().any(|member| member.request.kind.sets_part());
-        if is_composed && foreign_parts(rollout.version) != foreign_parts(rollout.from) {
+        if is_composed && self.state.has_teams(fleet) {
             self.interrupt(
                 &rollout,
                 &format!("the fleet has gone over to v{}", rollout.from),

@@ -20,9 +20,11 @@ impl ClusterState {
             .commit
             .as_ref()
             .is_some_and(|commit| self.last_commit(fleet, owner) != Some(&commit.id));
+        let is_job = request.repetition == Repetition::IfChanged;
         let has_other_input = match self.last_input(fleet, owner, &request.author) {
-            Some(input) => input.digest != request.digests.input,
-            None => request.repetition == Repetition::IfChanged,
+            Some(input) if input.digest != request.digests.input => true,
+            Some(input) => is_job && input.options != Some(request.options_digest()),
+            None => is_job,
         };
         self.has_change_level()
             && matches!(request.kind, ChangeKind::Publish(_))
@@ -251,6 +253,7 @@ impl ApplyTransaction<'_> {
         record.add_input(AuthorInput {
             author: request.author.clone(),
             digest: request.digests.input,
+            options: Some(request.options_digest()),
             is_job: request.repetition == Repetition::IfChanged,
             change: receipt.change,
             version: receipt.version,

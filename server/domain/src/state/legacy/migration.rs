@@ -152,6 +152,8 @@ impl ApplyTransaction<'_> {
     fn adopt_rollout(&mut self, old: &ClusterState, change: &mut Change, rollout: &Rollout) {
         let fleet = &rollout.fleet;
         change.rollout = Some(rollout.id);
+        // The nodes may have refused the version that it was published on.
+        change.previous = change.previous.and(Some(rollout.from));
         change.request.options = rollout.options.clone();
         change.request.judge = rollout.judge.requested.clone();
         change.request.accepted.clone_from(&rollout.accepted);
@@ -216,6 +218,7 @@ impl ApplyTransaction<'_> {
                 .add_input(AuthorInput {
                     author: change.request.author.clone(),
                     digest: change.request.digests.part,
+                    options: None,
                     is_job: !change.request.options.attended,
                     change: Some(change.id),
                     version: None,
@@ -229,6 +232,7 @@ impl ApplyTransaction<'_> {
                     .add_input(AuthorInput {
                         author: version.author.clone(),
                         digest: version.digest,
+                        options: None,
                         // A batch whose document is gone has the author `team orders`.
                         is_job: old.is_from_pipeline(fleet, version.number)
                             && !version.author.contains(' '),

@@ -271,7 +271,19 @@ impl Model {
             return;
         }
         self.has_billing_team = exists;
-        self.jobs.retain(|(_, slot), _| *slot != Slot::Billing);
+        self.jobs.retain(|(actor, slot), input| {
+            // The released level knows the platform's input only together with the teams' endpoints.
+            let is_known_as_a_whole = self.entries.iter().any(|entry| {
+                entry.is_released
+                    && (entry.actor, entry.slot) == (*actor, Slot::Platform)
+                    && entry.intent == Intent::Publish(input.content)
+            });
+            match slot {
+                Slot::Platform => exists || !is_known_as_a_whole,
+                Slot::Orders => true,
+                Slot::Billing => false,
+            }
+        });
         self.barred.retain(|(slot, _)| *slot != Slot::Billing);
         self.unapproved
             .retain(|(slot, _), _| *slot != Slot::Billing);
