@@ -52,6 +52,7 @@ use publish::format_diff;
 pub use publish::{
     PostPublishArgs, VersionChanges, change_heading, format_counts, protection_lines,
 };
+pub use wait::may_abort;
 
 #[derive(Subcommand)]
 pub enum ConfigCommand {

@@ -1,19 +1,29 @@
 //! The digests of a document as its owner has submitted it.
 
 use krakend_bundle::{BundleManifest, MANIFEST_KEY, TemplateRecord};
+use krakend_document::endpoint_key;
 use krakend_domain::ContentDigests;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::document::{DocumentError, canonical_digest, parse_text};
 
-/// The part's digest is left equal to the input's.
+/// The part's digest is left as that of the whole document.
 pub fn of_input(text: &[u8]) -> Result<ContentDigests, DocumentError> {
     let mut document = parse_text(text)?;
-    let input = canonical_digest(&document)?;
+    let whole = canonical_digest(&document)?;
     let mut digests = ContentDigests {
-        source: Some(input),
-        ..ContentDigests::of_whole(input)
+        source: Some(whole),
+        ..ContentDigests::of_whole(whole)
     };
+    // A generated file may have its endpoints in another order each time.
+    if let Some(Value::Array(endpoints)) = document.get_mut("endpoints")
+        && !endpoints.is_sorted_by_key(endpoint_key)
+    {
+        endpoints.sort_by_cached_key(endpoint_key);
+        digests.input = canonical_digest(&document)?;
+        digests.source = Some(digests.input);
+        digests.legacy = Some(whole);
+    }
     let Some(Ok(mut manifest)) = document.get(MANIFEST_KEY).map(BundleManifest::from_member) else {
         return Ok(digests);
     };
@@ -33,8 +43,6 @@ pub fn of_input(text: &[u8]) -> Result<ContentDigests, DocumentError> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::Value;
-
     use super::*;
 
     fn digests(document: &Value) -> ContentDigests {

@@ -11,7 +11,7 @@ use krakend_teams::scope_declarations;
 use crate::{
     AdmissionContext, AdmissionError, ComposeError, FleetComposer, Precondition, PublishContext,
     PublishError, TeamDraft, digests,
-    document::DocumentError,
+    document::{DocumentError, LARGE_DOCUMENT_BYTES},
     edit::admit_edit,
     endpoints_base, legacy,
     revert::declare_revert,
@@ -164,27 +164,26 @@ async fn prepare_document<C: AdmissionContext>(
     let admitted = admit_edit(context, draft).await?;
     let mut request = draft.request.clone();
     let mut version = new_version(fleet, &request, &admitted.body, admitted.digest)?;
-    request.digests = ContentDigests {
-        source: Some(admitted.digest),
-        ..ContentDigests::of_whole(admitted.digest)
+    let composer = admitted
+        .composed_from
+        .as_ref()
+        .map(|state| FleetComposer::new(state, fleet));
+    let is_quick = composer.is_none() && draft.body.len() < LARGE_DOCUMENT_BYTES;
+    let body = draft.body.clone();
+    let author = request.author.clone();
+    let read = move || -> Result<_, DocumentError> {
+        let mut digests = digests::of_input(&body)?;
+        if let Some(composer) = composer {
+            digests.part = composer.platform_digest(&body)?;
+            digests.legacy = legacy::digest_of_part(&composer, &body, &author).or(digests.legacy);
+        }
+        Ok(digests)
     };
-    if version.files.is_some() || admitted.composed_from.is_some() {
-        let composer = admitted
-            .composed_from
-            .as_ref()
-            .map(|state| FleetComposer::new(state, fleet));
-        let body = draft.body.clone();
-        let author = request.author.clone();
-        let read = move || -> Result<_, DocumentError> {
-            let mut digests = digests::of_input(&body)?;
-            if let Some(composer) = composer {
-                digests.part = composer.platform_digest(&body)?;
-                digests.legacy = legacy::digest_of_part(&composer, &body, &author);
-            }
-            Ok(digests)
-        };
-        request.digests = context.run(read).await??;
-    }
+    request.digests = if is_quick {
+        read()?
+    } else {
+        context.run(read).await??
+    };
     request.options.needs_preparing = version.files.is_some();
     let composer = context.inspect(|state| FleetComposer::new(state, fleet));
     declare_revert(context, composer, &mut request, &admitted.body).await?;

@@ -1,6 +1,7 @@
 //! One life cycle for the changes of every owner: review, undo, the urgent lane, and failures.
 
 use anyhow::{Result, ensure};
+use futures::future::try_join_all;
 use jepsen_like_tests::managers::write_private;
 use jepsen_like_tests::wait::{PollResult, until};
 
@@ -13,7 +14,7 @@ use crate::group::TIMEOUT;
 use crate::test_fleet::{NODES, TestFleet};
 
 /// The flag that acts as another operator.
-async fn colleague(fleet: &TestFleet) -> Result<String> {
+pub async fn colleague(fleet: &TestFleet) -> Result<String> {
     let file = fleet.group.dir.path().join("colleague");
     write_private(
         &file,
@@ -237,6 +238,12 @@ async fn only_an_operator_undoes_to_endpoints_outside_the_grant() -> Result<()> 
     let fleet = start_fleet(1).await?;
     let users = TestTeam::add(&fleet, "users").await?;
     fleet
+        .run(
+            "fleets policy --canary 1 --verify 1s --when-quiet proceed",
+            0,
+        )
+        .await?;
+    fleet
         .run("teams set users --require qos/ratelimit/router", 0)
         .await?;
     let mut limited = endpoint("/users/{id}", "/users/{id}");
@@ -257,6 +264,8 @@ async fn only_an_operator_undoes_to_endpoints_outside_the_grant() -> Result<()> 
     assert_contains(&fleet.run(&as_pipeline, 1).await?, &["must have"]);
     let whole_fleet = format!("config rollback 1 --token-file {}", file.display());
     assert_contains(&fleet.run(&whole_fleet, 1).await?, &["only an operator"]);
+    let abort = format!("rollout abort --token-file {}", file.display());
+    assert_contains(&fleet.run(&abort, 1).await?, &["only an operator"]);
     fleet.run("config rollback --team users", 0).await?;
     Ok(())
 }
@@ -320,5 +329,23 @@ async fn a_check_predicts_a_job_and_reviewers_are_notified_of_each_of_its_change
     }
     fleet.run("queue cancel 2", 0).await?;
     assert_contains(&fleet.run(&check, 0).await?, &["would change nothing"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn many_teams_undo_at_the_same_time() -> Result<()> {
+    const TEAMS: usize = 24;
+    let fleet = start_fleet(1).await?;
+    for number in 1..=TEAMS {
+        let team = TestTeam::add(&fleet, &format!("t{number}")).await?;
+        let own = endpoint(&format!("/t{number}/a"), "/users/1");
+        team.publish(&fleet, &[own], "", 0).await?;
+    }
+    fleet.run(&format!("queue wait {TEAMS}"), 0).await?;
+    let paths = (1..=TEAMS).map(|number| format!("/v1/fleets/default/teams/t{number}/rollback"));
+    let body = json!({});
+    try_join_all(paths.map(|path| fleet.group.post(0, path, &body))).await?;
+    let serving = fleet.run("config export", 0).await?;
+    ensure!(!serving.contains("/a\""), "{serving}");
     Ok(())
 }

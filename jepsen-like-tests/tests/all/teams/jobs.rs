@@ -6,7 +6,8 @@ use anyhow::{Result, ensure};
 use jepsen_like_tests::options::sibling_bin_dir;
 use serde_json::{Value, json};
 
-use super::{assert_contains, assert_statuses, endpoint, start_fleet};
+use super::changes::colleague;
+use super::{TestTeam, assert_contains, assert_statuses, endpoint, start_fleet};
 use crate::operator::command;
 use crate::test_fleet::TestFleet;
 
@@ -102,4 +103,54 @@ async fn an_older_commit_is_refused_and_old_content_excuses_no_lost_protection()
         .await?;
     assert_contains(&unknown, &["warning: cannot tell"]);
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_that_times_out_cancels_no_change_of_somebody_else() -> Result<()> {
+    let fleet = start_fleet(1).await?;
+    let orders = TestTeam::add(&fleet, "orders").await?;
+    fleet.run("fleets policy --canary 1 --verify 0s", 0).await?;
+    fleet.run("fleets enforce --second-person", 0).await?;
+    let job = "--if-changed --wait --timeout 1s --abort-on-failure";
+    let document = fleet.document("by hand");
+    fleet
+        .publish(&document, &colleague(&fleet).await?, 0)
+        .await?;
+    fleet.publish(&document, job, 4).await?;
+    let endpoints = [endpoint("/orders/a", "/orders/1")];
+    orders.draft(&endpoints)?;
+    let by_hand = format!("config publish {} --team orders", orders.dir.display());
+    fleet.run(&by_hand, 0).await?;
+    orders.publish(&fleet, &endpoints, job, 4).await?;
+    for id in ["p2", "1"] {
+        let change = fleet
+            .get(&format!("/v1/fleets/default/changes/{id}"))
+            .await?;
+        ensure!(change["status"] == "awaiting_approval", "{change}");
+    }
+    let own = [endpoint("/orders/b", "/orders/1")];
+    assert_contains(
+        &orders.publish(&fleet, &own, job, 3).await?,
+        &["timed out", "cancelled"],
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn repeated_jobs_revert_no_team_and_another_order_lifts_no_bar() -> Result<()> {
+    let fleet = start_fleet(1).await?;
+    let mut document = fleet.document("bad");
+    fleet.publish(&document, "--wait", 0).await?;
+    fleet.run("config rollback --platform --wait", 0).await?;
+    let first = document["endpoints"][0].take();
+    document["endpoints"][0] = std::mem::replace(&mut document["endpoints"][1], first);
+    assert_contains(&fleet.publish(&document, "", 1).await?, &["--retry"]);
+
+    let orders = TestTeam::add(&fleet, "orders").await?;
+    let endpoints = [endpoint("/orders/a", "/orders/1")];
+    orders.publish(&fleet, &endpoints, "--wait", 0).await?;
+    fleet.publish(&fleet.document("later"), "--wait", 0).await?;
+    fleet.run("config rollback --wait", 0).await?;
+    assert_contains(&fleet.run("config rollback", 1).await?, &["pick one"]);
+    assert_statuses(&fleet, &[("/orders/a", 200)]).await
 }

@@ -109,10 +109,28 @@ pub async fn abort_unfinished(
     let can_abort = |it: &api::RolloutSummary| {
         !it.phase.is_over() && it.actions.contains(&api::RolloutAction::Abort)
     };
-    match staged_id(&rollout).filter(|_| rollout.staged.as_ref().is_some_and(can_abort)) {
-        Some(id) => abort_and_wait(client, fleet, id, output).await.map(Some),
-        None => Ok(None),
+    let Some(staged) = rollout.staged.as_ref().filter(|staged| can_abort(staged)) else {
+        return Ok(None);
+    };
+    match staged_id(&rollout) {
+        Some(id) if may_abort(client, &staged.author, output).await? => {
+            abort_and_wait(client, fleet, id, output).await.map(Some)
+        }
+        _ => Ok(None),
     }
+}
+
+/// A job whose content somebody else has submitted only waits for that change.
+pub async fn may_abort(
+    client: &ApiClient,
+    author: &str,
+    output: OutputFormat,
+) -> anyhow::Result<bool> {
+    let session: api::Session = client.get("/v1/session").await?;
+    if session.name != author && output == OutputFormat::Table {
+        krakend_log::print_stderr!("the change is not aborted, because {author} has submitted it");
+    }
+    Ok(session.name == author)
 }
 
 /// Warns about nodes that keep serving an older version because they are waiting for a seat.

@@ -15,7 +15,7 @@ use crate::{
         follow::{ChangeProgress, follow},
     },
     client::{ApiClient, ApiRequest},
-    configuration::PostPublishArgs,
+    configuration::{PostPublishArgs, may_abort},
     hint::fleet_flag,
     output::{OutputFormat, write_to},
     tables,
@@ -113,7 +113,13 @@ impl TeamClient<'_> {
             output,
         )
         .await?;
-        if last.status.is_pending() && after.aborts_on_failure() {
+        if last.status.is_pending()
+            && after.aborts_on_failure()
+            && may_abort(client, &publication.author, output).await?
+        {
+            if output == OutputFormat::Table {
+                print_stderr!("the wait timed out, and {}", last.status_line());
+            }
             last = changes::act(client, fleet, id, "/cancel").await?;
         }
         last.verdict(fleet, id)?;

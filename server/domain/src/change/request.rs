@@ -99,7 +99,7 @@ pub struct ChangeRequest {
 pub struct ContentDigests {
     /// The owner's part, which other owners' changes leave as it is.
     pub part: Digest,
-    /// The document as submitted, which does not depend on the teams' prefixes either.
+    /// The document as submitted, whatever the teams' prefixes and the order of its endpoints are.
     pub input: Digest,
     /// The input without the values of its variables, so the same in every fleet.
     pub source: Option<Digest>,

@@ -97,8 +97,15 @@ impl ClusterState {
         let serving = self.version(fleet, self.serving_version(fleet));
         let mut excluded: BTreeSet<Digest> = serving.map(|it| it.digest).into_iter().collect();
         // Going further back would revert whatever others have published since.
-        let recent = self.versions(fleet).take_while(|version| {
-            !self.holds_reverted_part(fleet, version.number, |owner| owner.team().is_some())
+        let has_gone_back =
+            self.has_change_level() && self.is_rollback(fleet, self.serving_version(fleet));
+        let recent = self.versions(fleet).take_while(move |version| {
+            // A job that is retried must not take its second step at a team's expense.
+            let reverts_teams = has_gone_back
+                && self.version_status(fleet, version.number).is_accepted()
+                && !self.teams_reverted_by(fleet, version.number).is_empty();
+            !reverts_teams
+                && !self.holds_reverted_part(fleet, version.number, |owner| owner.team().is_some())
         });
         recent.filter(move |version| {
             let status = self.version_status(fleet, version.number);

@@ -1,11 +1,13 @@
 //! Applies what operators request of rollouts: begin, pause, resume, approve, abort and retry.
 
+use std::sync::Arc;
+
 use super::{ApplyTransaction, ClusterState};
 use crate::change::PolicyBinding;
 use crate::{
-    ChangeContent, ChangeKind, ChangeRequest, Command, CommandError, CommandOutput, EventKind,
-    JudgeOptions, Rollout, RolloutAction, RolloutChange, RolloutOptions, RolloutPhase,
-    RolloutPolicy, RolloutReason, RolloutRetry,
+    Change, ChangeContent, ChangeKind, ChangeRequest, Command, CommandError, CommandOutput,
+    EventKind, JudgeOptions, Owner, Rollout, RolloutAction, RolloutChange, RolloutOptions,
+    RolloutPhase, RolloutPolicy, RolloutReason, RolloutRetry,
 };
 
 /// Maximum number of findings that operators can accept for one rollout.
@@ -18,6 +20,18 @@ impl ClusterState {
             RolloutAction::Retry if self.retryable_change(rollout).is_some() => true,
             _ => rollout.allows(action),
         }
+    }
+
+    /// Whether going back from this rollout could change a team's serving endpoints. Only a manager
+    /// can check those against the team's grant, as it does for a rollback.
+    fn has_served_teams(&self, rollout: &Rollout) -> bool {
+        let concerns_teams = |change: &Arc<Change>| {
+            change.request.kind != ChangeKind::Publish(Owner::Platform) || !change.moved.is_empty()
+        };
+        rollout.phase == RolloutPhase::Complete
+            && rollout.change == RolloutChange::Version
+            && self.has_teams(&rollout.fleet)
+            && self.changes_in(rollout).any(concerns_teams)
     }
 }
 
@@ -77,6 +91,15 @@ impl ApplyTransaction<'_> {
                     }
                     (RolloutAction::Abort, Some(change)) if rollout.is_parked() => {
                         self.cancel_change(fleet, change, by)?
+                    }
+                    (RolloutAction::Abort, _)
+                        if self.submitter(fleet).has_grant
+                            && self.state.has_served_teams(&rollout) =>
+                    {
+                        return Err(CommandError::TeamState(format!(
+                            "{} serves, and aborting it could change teams' endpoints, which only an operator can do: undo a change with `config rollback --platform` or `--team NAME`",
+                            rollout.subject()
+                        )));
                     }
                     (RolloutAction::Retry, _) => {
                         self.ensure_own_rollout(&rollout)?;

@@ -1,11 +1,13 @@
 //! State that all handlers share: concurrency limits, caches and counters.
 
+use std::collections::BTreeMap;
 use std::sync::{
-    Arc,
+    Arc, Weak,
     atomic::{AtomicU64, Ordering},
 };
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use krakend_domain::FleetName;
+use tokio::sync::{Mutex, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
 
 use super::auth::{request_log::RequestLog, signed_out::SignedOutSessions};
 use crate::{rate_limit::RateLimiter, sign_in::IssuerCache};
@@ -33,6 +35,7 @@ pub struct SharedHttpState {
     pub discards: ConcurrencyLimit,
     pub token_lookups: ConcurrencyLimit,
     pub sign_ins: ConcurrencyLimit,
+    pub undos: FleetLocks,
     pub issuers: IssuerCache,
     pub request_log: RequestLog,
     pub rate_limiter: RateLimiter,
@@ -45,6 +48,25 @@ pub struct SharedHttpState {
 pub struct ConcurrencyLimit {
     permits: Arc<Semaphore>,
     limit: usize,
+}
+
+/// Lets one request at a time work on a fleet, in the order of their arrival.
+#[derive(Debug, Default)]
+pub struct FleetLocks(parking_lot::Mutex<BTreeMap<FleetName, Weak<Mutex<()>>>>);
+
+impl FleetLocks {
+    pub async fn lock(&self, fleet: &FleetName) -> OwnedMutexGuard<()> {
+        self.lock_of(fleet).lock_owned().await
+    }
+
+    fn lock_of(&self, fleet: &FleetName) -> Arc<Mutex<()>> {
+        let mut locks = self.0.lock();
+        locks.retain(|_, lock| lock.strong_count() > 0);
+        let stored = locks.get(fleet).and_then(Weak::upgrade);
+        let lock = stored.unwrap_or_default();
+        locks.insert(fleet.clone(), Arc::downgrade(&lock));
+        lock
+    }
 }
 
 /// Request counts by outcome, since the process started.
@@ -73,6 +95,7 @@ impl Default for SharedHttpState {
             discards: ConcurrencyLimit::new(MAX_DISCARDS),
             token_lookups: ConcurrencyLimit::new(MAX_TOKEN_LOOKUPS),
             sign_ins: ConcurrencyLimit::new(MAX_SIGN_INS),
+            undos: FleetLocks::default(),
             issuers: IssuerCache::default(),
             request_log: RequestLog::default(),
             rate_limiter: RateLimiter::default(),

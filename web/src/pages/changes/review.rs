@@ -163,7 +163,7 @@ fn content(review: &ChangeReview) -> AnyView {
     };
     let warnings = draft_review::protection_lines(diff).into_iter();
     let warnings = warnings.map(
-        |(lead, rest)| view! { <p class="story notice"><strong>{lead}</strong> " " {rest}</p> },
+        |(lead, rest)| view! { <p class="cell story notice"><strong>{lead}</strong> " " {rest}</p> },
     );
     let lines = diff
         .changes

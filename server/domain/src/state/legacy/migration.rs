@@ -296,13 +296,13 @@ impl ClusterState {
         let input = self.last_input(fleet, &Owner::Platform, author);
         let own =
             input.and_then(|input| input.version.filter(|(_, digest)| *digest == input.digest));
-        let mut changes = self.changes_of(fleet, &Owner::Platform);
-        let barred = changes.find(|change| {
+        let changes = self.changes_of(fleet, &Owner::Platform);
+        let barred = changes.filter(|change| {
             change.request.digests.source.is_none() && self.is_barred(fleet, change)
         });
         let own = own.map(|(number, _)| number);
         own.into_iter()
-            .chain(barred.and_then(|change| change.version))
+            .chain(barred.filter_map(|change| change.version))
             .collect()
     }
 }

@@ -140,6 +140,10 @@ pub struct Entry {
     flag: Flag,
     /// Whose content it is, which may be an earlier submitter's.
     author: Actor,
+    /// The only author that the released level records.
+    released_author: Actor,
+    /// The released level plans a rollout with this policy, however long its review takes.
+    policy_at_submission: Policy,
     approvers: BTreeSet<Actor>,
     is_overridden: bool,
     /// Whether it was submitted at the released level, which records only one author.
@@ -247,6 +251,10 @@ impl Model {
         self.is_released = false;
         // Nor does it always record the authors of earlier content.
         self.unapproved.clear();
+        for entry in &mut self.entries {
+            entry.author = entry.released_author;
+            entry.needs_canary_approval &= entry.policy_at_submission == Policy::CanaryWithApproval;
+        }
         self.jobs.retain(|job, input| {
             let is_partly_known = input.content.billing_endpoint().is_some()
                 || (input.flag != Flag::None && input.content.is_refused_by_nodes());
@@ -256,8 +264,15 @@ impl Model {
         });
     }
 
-    /// The released level does not retain the versions that the platform's undo and jobs need.
+    /// The released level does not retain the versions that the platform's undo, jobs and bars need.
     pub fn prune(&mut self) {
+        for entry in &self.entries {
+            if let (true, Slot::Platform, Intent::Publish(content)) =
+                (entry.is_released, entry.slot, entry.intent)
+            {
+                self.barred.remove(&(Slot::Platform, content));
+            }
+        }
         self.jobs
             .retain(|(_, slot), _| !self.is_released || *slot != Slot::Platform);
         for entry in &mut self.entries {

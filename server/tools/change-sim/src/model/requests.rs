@@ -6,7 +6,7 @@ use super::{Checked, EndpointChange, Entry, Event, Intent, Model, Promise, requi
 use crate::content::{Slot, View};
 use crate::observation::{Observation, Status};
 use crate::requests::Response;
-use crate::step::{Actor, Enforcement, Flag, Publication, Verdict};
+use crate::step::{Actor, Enforcement, Flag, Policy, Publication, Verdict};
 
 impl Model {
     /// Adds the entry for a request that has made a change, so that its status is observed.
@@ -79,6 +79,8 @@ impl Model {
     }
 
     fn add_entry(&mut self, mut entry: Entry, is_retry: bool) {
+        entry.released_author = entry.author;
+        entry.policy_at_submission = self.policy;
         if let Intent::Publish(content) = entry.intent {
             let first = self.unapproved.entry((entry.slot, content));
             entry.author = *first.or_insert(entry.author);
@@ -378,6 +380,8 @@ impl Entry {
             actor,
             flag: Flag::None,
             author: actor,
+            released_author: actor,
+            policy_at_submission: Policy::None,
             approvers: Default::default(),
             is_overridden: false,
             is_released: false,

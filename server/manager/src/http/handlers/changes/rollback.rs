@@ -166,6 +166,7 @@ pub(super) async fn undo(
     let mut fingerprint = vec![caller.origin.request.as_bytes(), request.message.as_bytes()];
     fingerprint.extend(change.as_deref().map(str::as_bytes));
     let context = HttpPublishContext::new(api, caller, headers).with_writer(&fingerprint);
-
+    // Each undo outdates the versions that the others are composing, so all but one would begin again.
+    let _turn = api.shared.undos.lock(fleet).await;
     Ok(publishing::undo(&context, fleet, &request).await?)
 }
