@@ -3,7 +3,7 @@
 use crate::state::ApplyTransaction;
 use crate::state::rollouts::NewRollout;
 use crate::{
-    Change, ChangeId, ChangeKind, ChangeStatus, CommandError, ComposedVersion, Decision,
+    Change, ChangeId, ChangeKind, ChangeStatus, CommandError, ComposedVersion, Decision, Digest,
     FailureAction, FleetName, MovedPrefixes, Proposal, Rollout, RolloutChange, RolloutReason,
     VersionHistory, VersionStatus,
 };
@@ -227,16 +227,19 @@ impl ApplyTransaction<'_> {
 
     /// Publishing the part that serves leaves the way back as it is.
     fn record_way_back(&self, fleet: &FleetName, change: &mut Change, is_served: bool) {
-        let replaced = self
-            .state
-            .replaced_version(fleet, change.version.unwrap_or_default());
+        let number = change.version.unwrap_or_default();
+        let replaced = self.state.replaced_version(fleet, number);
         let before = self
             .state
             .change_in_version(fleet, change.owner(), replaced);
-        let has_same_part = before.is_some_and(|before| {
-            before.moved.gained.is_empty()
-                && before.request.digests.part == change.request.digests.part
-        });
+        let has_same_part = if change.rules().is_batched {
+            before.is_some_and(|before| {
+                before.moved.gained.is_empty()
+                    && before.request.digests.part == change.request.digests.part
+            })
+        } else {
+            self.version_digest(fleet, number) == self.version_digest(fleet, replaced)
+        };
         change.previous = None;
         change.repeats = None;
         if is_served || has_same_part {
@@ -246,16 +249,15 @@ impl ApplyTransaction<'_> {
         }
     }
 
+    fn version_digest(&self, fleet: &FleetName, number: u64) -> Option<Digest> {
+        Some(self.state.version(fleet, number)?.digest)
+    }
+
     fn serve_at_once(&mut self, fleet: &FleetName, change: &Change) {
         let number = change.version.unwrap_or_default();
-        let digest_of = |number| {
-            self.state
-                .version(fleet, number)
-                .map(|version| version.digest)
-        };
         let replaced = self.state.replaced_version(fleet, number);
-        let digest = digest_of(number);
-        if change.request.kind.is_rollback() && digest_of(replaced) != digest {
+        let digest = self.version_digest(fleet, number);
+        if change.request.kind.is_rollback() && self.version_digest(fleet, replaced) != digest {
             self.set_version_status(fleet, replaced, VersionStatus::RolledBack);
         }
         self.set_version_status(fleet, number, VersionStatus::Ordered);

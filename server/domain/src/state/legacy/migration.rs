@@ -158,7 +158,12 @@ impl ApplyTransaction<'_> {
         change.request.judge = rollout.judge.requested.clone();
         change.request.accepted.clone_from(&rollout.accepted);
         if let Some(review) = old.review(rollout) {
+            // The review may name an earlier author of the content instead of the submitter.
+            let submitter = old.tokens().find(|token| token.name == rollout.author);
             change.authors = vec![review.author.clone()];
+            change
+                .authors
+                .extend(submitter.map(|token| old.identity(token.id)));
             change.submitter.identity = Some(review.author.clone());
             if let ReviewStatus::Approved { by } = &review.status {
                 change.approval = Some(Approval {
