@@ -19,6 +19,7 @@ fn the_first_sequences_keep_every_promise() {
         833_004_523,
         1_560_709_638,
         1_560_721_213,
+        2_960_935_455,
         3_778_092_679,
     ];
     for seed in (0..150).chain(regressions) {

@@ -44,6 +44,7 @@ impl ApplyTransaction<'_> {
                 let mut change = Change::new(id, request, Submitter::default(), rollout.started_ms);
                 self.adopt_rollout(&old, &mut change, rollout);
                 self.state.changes.insert(fleet, id, change);
+                self.supersede_if_outdated(fleet, rollout.id);
             }
             self.migrate_inputs(&old, fleet);
             self.prune_changes(fleet, &Owner::Platform);
@@ -61,6 +62,17 @@ impl ApplyTransaction<'_> {
             self.mark_changed_unique(key);
         }
         self.state.legacy = Default::default();
+    }
+
+    /// The released levels may let a restart go on after a rollback, which its end would then undo.
+    fn supersede_if_outdated(&mut self, fleet: &FleetName, id: u64) {
+        let serving = self.state.serving_version(fleet);
+        if let Some(rollout) = self.state.rollout(fleet, id)
+            && rollout.is_in_progress()
+            && rollout.version != serving
+        {
+            self.supersede(Rollout::clone(rollout), &format!("v{serving}"));
+        }
     }
 
     fn migrate_publications(&mut self, old: &ClusterState, fleet: &FleetName) {

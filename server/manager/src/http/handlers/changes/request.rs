@@ -110,17 +110,15 @@ impl RequestQueries {
 }
 
 fn parse_commit(query: &ChangeQuery) -> Result<Option<Commit>, ApiError> {
-    let Some(id) = &query.commit else {
-        return Ok(None);
-    };
     let is_id =
         |id: &str| (7..=64).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let id = query.commit.as_deref();
     let after = query.after_commit.as_deref();
-    if !is_id(id) || after.is_some_and(|after| !after.is_empty() && !is_id(after)) {
+    if !id.is_none_or(is_id) || after.is_some_and(|after| !after.is_empty() && !is_id(after)) {
         let detail = "a commit has 7 to 64 hexadecimal digits, as `git rev-parse HEAD` prints them";
         return Err(ApiError::bad_request("bad-query", detail));
     }
-    Ok(Some(Commit {
+    Ok(id.map(|id| Commit {
         id: id.to_ascii_lowercase(),
         after: after.map(str::to_ascii_lowercase),
     }))
