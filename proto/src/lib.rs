@@ -1,6 +1,7 @@
 //! The protobuf schemas between nodes and managers and among managers, and their conversions to domain types.
 
 mod access;
+mod frame;
 mod sample;
 
 /// The gRPC service that managers offer to nodes on 7000/tcp.

@@ -104,6 +104,7 @@ mod settings;
 mod settings_reference;
 mod shared_limits;
 mod sign_in;
+mod sites;
 mod standalone;
 mod stdio;
 mod systemd;

@@ -26,7 +26,7 @@ async fn admitted(fleet: &TestFleet, nodes: Range<usize>, tenant: &str) -> Resul
 
 /// A busy machine may stall a node, which the others then treat as failed. So each attempt takes a new client, whose name is
 /// returned.
-async fn wait_until_exact(fleet: &TestFleet, nodes: usize) -> Result<String> {
+pub async fn wait_until_exact(fleet: &TestFleet, nodes: usize) -> Result<String> {
     until("the nodes admit exactly the limit", TIMEOUT, || async {
         let tenant = format!("tenant-{}", rand::random::<u32>());
         Ok(match admitted(fleet, 0..nodes, &tenant).await? {
@@ -37,16 +37,19 @@ async fn wait_until_exact(fleet: &TestFleet, nodes: usize) -> Result<String> {
     .await
 }
 
+pub async fn publish_limit(fleet: &TestFleet, name: &str) -> Result<()> {
+    let mut document = fleet.document(name);
+    let limit = json!({"client_max_rate": LIMIT, "client_capacity": LIMIT, "every": "24h", "strategy": "header", "key": "X-Tenant"});
+    document["endpoints"][0]["extra_config"] = json!({"qos/ratelimit/router/redis": limit});
+    fleet.publish(&document, "--wait", 0).await.map(drop)
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_share_a_limit_across_versions_and_without_managers() -> Result<()> {
     let mut fleet = TestFleet::start(1).await?;
-    let mut document = fleet.document("limited");
-    let limit = json!({"client_max_rate": LIMIT, "client_capacity": LIMIT, "every": "24h", "strategy": "header", "key": "X-Tenant"});
-    document["endpoints"][0]["extra_config"] = json!({"qos/ratelimit/router/redis": limit});
-    fleet.publish(&document, "--wait", 0).await?;
+    publish_limit(&fleet, "limited").await?;
     let tenant = wait_until_exact(&fleet, NODES).await?;
-    document["name"] = "limited again".into();
-    fleet.publish(&document, "--wait", 0).await?;
+    publish_limit(&fleet, "limited again").await?;
     // A reset would admit the whole limit, and a stalled node a single request.
     ensure!(admitted(&fleet, 0..NODES, &tenant).await? < LIMIT);
     until("the client is listed", TIMEOUT, || async {

@@ -1,33 +1,35 @@
 //! Opens a gRPC channel to a manager's node port over a single TLS connection.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::node::node_service_client::NodeServiceClient;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use rand::seq::SliceRandom;
 use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint};
 
-use super::SERVER_NAME;
+use super::read_activity::ReadActivity;
+use super::{DialedStream, ManagerDialer, SERVER_NAME};
+use crate::node::node_service_client::NodeServiceClient;
+use crate::tls;
 
-/// Timeout for the TCP, TLS and HTTP/2 handshakes together.
+/// The timeout for the TCP connection, and again for the TLS and HTTP/2 handshakes.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The largest gRPC message that is decoded. It leaves room for a sample (at most 2 MiB) or a chunk (256 KiB).
 const MAX_MESSAGE_BYTES: usize = 4 << 20;
+/// How much of a download may be in flight. On a slow link, the session's messages wait behind these bytes.
+const STREAM_WINDOW_BYTES: u32 = 64 << 10;
 
 /// An open connection to one manager.
 pub struct ManagerConnection {
     pub client: NodeServiceClient<Channel>,
     /// This machine's IP address on the connection.
     pub local_ip: IpAddr,
-    pub peer: SocketAddr,
+    /// See [`DialedStream::peer`].
+    pub peer: String,
+    pub activity: ReadActivity,
 }
 
 /// Connecting to a manager failed.
@@ -47,33 +49,47 @@ pub enum ConnectError {
     Protocol { at: String, reason: String },
 }
 
-/// Opens one connection to `address` (`host:port`). The host name is resolved on every call.
+/// Opens one connection to `address` (`host:port`).
 pub async fn connect(
+    dialer: &impl ManagerDialer,
     address: &str,
     tls: Arc<ClientConfig>,
 ) -> Result<ManagerConnection, ConnectError> {
-    tokio::time::timeout(CONNECT_TIMEOUT, open(address, tls))
+    let dialed = dial(dialer, address).await?;
+    handshake(dialed, address, tls).await
+}
+
+/// The first half of [`connect`], which costs the manager next to nothing.
+pub async fn dial(
+    dialer: &impl ManagerDialer,
+    address: &str,
+) -> Result<DialedStream, ConnectError> {
+    let dialed = tokio::time::timeout(CONNECT_TIMEOUT, dialer.dial(address)).await;
+    let dialed = dialed.map_err(|_| ConnectError::Timeout(address.into()))?;
+    dialed.map_err(|source| ConnectError::Tcp {
+        at: address.into(),
+        source,
+    })
+}
+
+/// The second half of [`connect`].
+pub async fn handshake(
+    dialed: DialedStream,
+    address: &str,
+    tls: Arc<ClientConfig>,
+) -> Result<ManagerConnection, ConnectError> {
+    tokio::time::timeout(CONNECT_TIMEOUT, open_channel(dialed, address, tls))
         .await
         .unwrap_or_else(|_| Err(ConnectError::Timeout(address.into())))
 }
 
-async fn open(address: &str, tls: Arc<ClientConfig>) -> Result<ManagerConnection, ConnectError> {
-    let at = || address.to_owned();
-    let tcp_error = |source| ConnectError::Tcp { at: at(), source };
-    let resolved = tokio::net::lookup_host(address).await.map_err(tcp_error)?;
-    let addresses = shuffled(resolved.collect());
-    let stream = TcpStream::connect(&addresses[..])
-        .await
-        .map_err(tcp_error)?;
-    let peer = stream.peer_addr().map_err(tcp_error)?;
-    stream.set_nodelay(true).map_err(tcp_error)?;
-    let local_ip = stream.local_addr().map_err(tcp_error)?.ip();
-    let name = ServerName::try_from(SERVER_NAME).map_err(|error| ConnectError::Tls {
-        at: at(),
-        reason: error.to_string(),
-    })?;
-    let stream = TlsConnector::from(tls)
-        .connect(name, stream)
+async fn open_channel(
+    dialed: DialedStream,
+    address: &str,
+    config: Arc<ClientConfig>,
+) -> Result<ManagerConnection, ConnectError> {
+    let activity = ReadActivity::new();
+    let stream = tls::connect(activity.observe(dialed.stream), config, SERVER_NAME)
         .await
         .map_err(|error| tls_error(address, &error))?;
     // A session is bound to one connection, so the connector yields this stream once and tonic cannot reconnect.
@@ -83,29 +99,22 @@ async fn open(address: &str, tls: Arc<ClientConfig>) -> Result<ManagerConnection
         async move { taken.ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected)) }
     });
     let protocol_error = |error: tonic::transport::Error| ConnectError::Protocol {
-        at: at(),
+        at: address.into(),
         reason: error.to_string(),
     };
     let channel = Endpoint::try_from(format!("http://{SERVER_NAME}"))
         .map_err(protocol_error)?
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .connect_with_connector(connector)
         .await
         .map_err(protocol_error)?;
     let client = NodeServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
     Ok(ManagerConnection {
         client,
-        local_ip,
-        peer,
+        local_ip: dialed.local_ip,
+        peer: dialed.peer,
+        activity,
     })
-}
-
-/// Shuffles the addresses, so that retries do not all reach the same unusable manager. The resolver's preferred address family
-/// stays first.
-fn shuffled(mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
-    let prefers_ipv4 = addresses.first().is_some_and(SocketAddr::is_ipv4);
-    addresses.shuffle(&mut rand::rng());
-    addresses.sort_by_key(|it| it.is_ipv4() != prefers_ipv4);
-    addresses
 }
 
 fn tls_error(address: &str, error: &io::Error) -> ConnectError {
@@ -116,20 +125,5 @@ fn tls_error(address: &str, error: &io::Error) -> ConnectError {
     match inner {
         Some(rustls::Error::InvalidCertificate(_)) => ConnectError::OtherGroup { at, reason },
         _ => ConnectError::Tls { at, reason },
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-
-    #[test]
-    fn every_address_of_the_preferred_family_comes_first_at_times() {
-        let all = ["127.0.0.1:1", "[::1]:1", "127.0.0.2:1"];
-        let all: Vec<SocketAddr> = all.map(|it| it.parse().expect("an address")).into();
-        let firsts: BTreeSet<_> = (0..200).map(|_| shuffled(all.clone())[0]).collect();
-        assert_eq!(firsts, [all[0], all[2]].into());
     }
 }

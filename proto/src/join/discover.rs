@@ -6,7 +6,7 @@ use krakend_domain::Digest;
 use tonic::{Code, Status};
 
 use super::pin::unverified_tls;
-use super::{ConnectError, JoinSecret, TlsSetupError, connect};
+use super::{ConnectError, JoinSecret, ManagerDialer, TlsSetupError, connect};
 use crate::node::{DiscoverRequest, UnknownSecret};
 use crate::{FieldLengthError, digest_from};
 
@@ -50,17 +50,18 @@ pub enum DiscoverError {
 /// # Errors
 /// Fails if no manager can be reached, or if the manager has none of the `secrets`.
 pub async fn discover<'s>(
+    dialer: &impl ManagerDialer,
     seed: &str,
     secrets: &'s [JoinSecret],
 ) -> Result<DiscoveryResult<'s>, DiscoverError> {
-    let first_error = match discover_at(seed, secrets).await {
+    let first_error = match discover_at(dialer, seed, secrets).await {
         Err(error @ (DiscoverError::Unavailable { .. } | DiscoverError::Timeout(_))) => error,
         result => return result,
     };
     let resolved = tokio::time::timeout(RESPONSE_TIMEOUT, tokio::net::lookup_host(seed)).await;
     let addresses: Vec<_> = resolved.into_iter().flatten().flatten().collect();
     for address in addresses.iter().filter(|_| addresses.len() > 1) {
-        if let Ok(found) = discover_at(&address.to_string(), secrets).await {
+        if let Ok(found) = discover_at(dialer, &address.to_string(), secrets).await {
             return Ok(found);
         }
     }
@@ -68,10 +69,11 @@ pub async fn discover<'s>(
 }
 
 async fn discover_at<'s>(
+    dialer: &impl ManagerDialer,
     address: &str,
     secrets: &'s [JoinSecret],
 ) -> Result<DiscoveryResult<'s>, DiscoverError> {
-    let connection = connect(address, unverified_tls()?).await?;
+    let connection = connect(dialer, address, unverified_tls()?).await?;
     let mut client = connection.client;
     let nonce: [u8; NONCE_BYTES] = rand::random();
     let request = DiscoverRequest {
@@ -93,7 +95,7 @@ async fn discover_at<'s>(
     };
     Ok(DiscoveryResult {
         secret,
-        address: connection.peer.to_string(),
+        address: connection.peer,
         ca_sha256: digest_from("ca_sha256", &response.ca_sha256)?,
         https_ca_pem: response.https_ca_pem,
     })

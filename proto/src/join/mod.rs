@@ -2,14 +2,18 @@
 //! connection to a manager's node port.
 
 mod channel;
+mod dialer;
 mod discover;
 mod pin;
+mod read_activity;
 mod secret;
 mod token;
 
-pub use channel::{ConnectError, ManagerConnection, connect};
+pub use channel::{ConnectError, ManagerConnection, connect, dial, handshake};
+pub use dialer::{ByteStream, DialedStream, DirectDialer, ManagerDialer};
 pub use discover::{DiscoverError, DiscoveryResult, NONCE_BYTES, discover};
 pub use pin::{PinnedCaVerifier, TlsSetupError, enrolment_tls};
+pub use read_activity::ReadActivity;
 pub use secret::{JoinSecret, MIN_SECRET_CHARS, ShortSecretError};
 pub use token::{JoinRole, JoinToken, JoinTokenError, JoinTokenPayload};
 

@@ -91,6 +91,10 @@ alarm_kinds! {
     NodesCrashing "nodes-crashing" Nodes Warning 0 "nodes of fleet {subject} {keep|kept} dying";
     StatisticsSilent "statistics-silent" Nodes Warning 30 "{nodes are} sending no statistics";
     NodesUnreachable "nodes-unreachable" Nodes Warning 30 "{nodes are} unreachable";
+    NodesWithoutSession "nodes-without-session" Nodes Warning 30 "{nodes are} without a session";
+    NodesVersionBehind "nodes-version-behind" Nodes Warning 60 "{nodes are} behind the fleet's version";
+    NodesAccessBehind "nodes-access-behind" Nodes Critical 30 "{nodes are} behind on API keys and revocations";
+    NodesNotAccepting "nodes-not-accepting" Nodes Critical 30 "{nodes are} not accepting connections";
     NodesNotReady "nodes-not-ready" Nodes Warning 30 "{nodes are} not ready";
     NoNodes "no-nodes" Nodes Critical 30 "fleet {subject} {has|had} no node left in traffic";
     GatewayCertificateExpiring "gateway-certificate-expiring" Nodes Warning 0 "a TLS certificate of fleet {subject} {needs|needed} renewal";

@@ -90,7 +90,8 @@ pub use manager::{
 pub use measurements::{ManagerBehind, Measurements};
 pub use node::{
     ApplyProgress, ApplyStep, ApplyStepState, EjectedHost, FormerNode, GatewayKind, LogLevel,
-    ManagerLog, Node, NodeGossip, NodeList, NodeLog, NodeLogLine, NodeMove, NodeRestart, NodeState,
+    ManagerLog, Node, NodeCondition, NodeGossip, NodeList, NodeLog, NodeLogLine, NodeMove,
+    NodeRestart, NodeState,
 };
 pub use notification::{
     Destination, DestinationList, DestinationRequest, Notification, NotificationTestResult,

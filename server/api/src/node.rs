@@ -54,6 +54,7 @@ pub struct Node {
     pub down_at: Option<String>,
     /// Where the node says it serves, `host:port`.
     pub gateway_address: String,
+    /// Empty for a node that does not gossip.
     pub gossip_address: String,
     pub gateway: GatewayKind,
     pub gateway_version: String,
@@ -126,10 +127,39 @@ pub struct Node {
     pub session_manager: Option<String>,
     #[serde(default)]
     pub heard_at: Option<String>,
+    /// The follower that relays its session, because it does not reach the leader. Absent below feature level 14.
+    #[serde(default)]
+    pub relayed_by: Option<String>,
+    /// The faults of a node that is active. Empty below feature level 14.
+    #[serde(default)]
+    pub conditions: Vec<NodeCondition>,
+    /// Set for a silent node that is more likely cut off than dead, because most of its fleet fell silent with it. It stays in DNS until then.
+    #[serde(default)]
+    pub cut_off_until: Option<String>,
     /// How gossip stands with it. Only where one node is asked for; absent also where gossip has not heard of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub gossip: Option<NodeGossip>,
+}
+
+/// A fault of a node that is alive.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct NodeCondition {
+    /// `no-session`, `version-behind`, `access-behind` or `not-accepting`. Later releases may add others.
+    pub kind: String,
+    pub since: String,
+    /// What it means, in words.
+    pub message: String,
+}
+
+impl NodeCondition {
+    pub const NO_SESSION: &str = "no-session";
+
+    /// The kind as a list shows it, such as "no session".
+    pub fn label(&self) -> String {
+        self.kind.replace('-', " ")
+    }
 }
 
 /// A node as the gossip of the manager that answers knows it.

@@ -421,4 +421,6 @@ pub enum Command {
         fleet: FleetName,
         command: Box<crate::ChangeCommand>,
     },
+    /// Replaces the conditions of these nodes.
+    SetNodeConditions(Vec<(NodeId, crate::NodeConditions)>),
 }

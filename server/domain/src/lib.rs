@@ -13,6 +13,7 @@ mod budget;
 mod change;
 mod clock;
 mod command;
+mod contact_loss;
 mod event;
 mod idempotency;
 mod identity;
@@ -24,6 +25,7 @@ mod life_cycle;
 mod lineage;
 mod managers;
 mod node;
+mod node_condition;
 mod node_operations;
 mod node_profile;
 mod notification;
@@ -77,6 +79,7 @@ pub use clock::{
 pub use command::{
     Command, LogEntry, ManagerRecord, NodeRegistration, RolloutRetry, VersionPublication,
 };
+pub use contact_loss::ContactLossRules;
 pub use event::{ClusterEvent, EventKind};
 pub use idempotency::IdempotencyRecord;
 pub use identity::{
@@ -106,6 +109,10 @@ pub use managers::{
 pub use node::{
     AppliedVersion, FormerNode, GatewayKind, GossipBlockage, NodeAddressChange, NodeRecord,
     NodeState, SeatStatus, VersionRefusal, is_enterprise_version,
+};
+pub use node_condition::{
+    CONDITION_DELAY, CONDITION_LEVEL, ConditionPlanner, NodeCondition, NodeConditionKind,
+    NodeConditions, NodeObservation, SessionObservation,
 };
 pub use node_operations::{ActiveDrain, DrainOrder, FileDrift};
 pub use node_profile::{

@@ -40,6 +40,8 @@ pub enum GossipLiveness {
     /// The node announced that its lease has expired. It keeps serving, outside the cluster.
     Withdrawn,
     Unknown,
+    /// The node does not gossip, so only its session shows that it is alive.
+    Disabled,
 }
 
 impl GossipLiveness {
@@ -295,7 +297,9 @@ fn next_gossip_report(
     let blocked = if was_blocked {
         // A node stays marked as blocked until gossip shows it alive, or it is down or removed. So a new leader that has not seen
         // the node in gossip yet does not clear the mark.
-        !(liveness.gossip.is_alive() || matches!(node.state, NodeState::Down | NodeState::Removed))
+        node.gossips()
+            && !liveness.gossip.is_alive()
+            && !matches!(node.state, NodeState::Down | NodeState::Removed)
     } else {
         node.state == NodeState::Active && liveness.blocked_ms >= settings.blocked_ms
     };

@@ -141,6 +141,11 @@ pub struct NodeRecord {
 }
 
 impl NodeRecord {
+    /// Whether the node takes part in gossip. One that does not registers with port 0.
+    pub fn gossips(&self) -> bool {
+        !self.gossip_address.ends_with(":0")
+    }
+
     /// Whether the node runs KrakenD CE.
     pub fn runs_community_edition(&self) -> bool {
         self.gateway == GatewayKind::Krakend && !is_enterprise_version(&self.gateway_version)

@@ -130,6 +130,7 @@ pub enum RecordKey {
     PlatformChange(FleetName, u64),
     Owner(FleetName, crate::Owner),
     ChangeCounters(FleetName),
+    NodeConditions(NodeId),
 }
 
 /// A persisted record that cannot be read.
@@ -189,6 +190,7 @@ impl RecordKey {
             Self::Secret => "secret",
             Self::Certificate(_) => "certificate",
             Self::LicenseNotes => "licence notes",
+            Self::NodeConditions(_) => "node conditions",
             Self::NodeNote(_) => "node note",
             Self::Keyring => "key ring",
             Self::KeyringHeld(_) => "key ring held",

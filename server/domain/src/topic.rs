@@ -47,6 +47,7 @@ impl WatchTopic {
             RecordKey::Node(_)
             | RecordKey::Certificate(_)
             | RecordKey::NodeNote(_)
+            | RecordKey::NodeConditions(_)
             | RecordKey::KeyringHeld(_)
             | RecordKey::MetricsAddress(_)
             | RecordKey::Drain(_)

@@ -81,7 +81,8 @@ pub use limits::{LimitedClient, LimitedClients, SharedLimiter};
 pub use memory_budget::{BufferLimits, buffered_bytes};
 pub use server::{
     BindError, CertificateValidity, ConnectionLimits, IncomingBody, PortSettings, RequestBodyError,
-    RequestHandler, Server, ShutdownOutcome, TlsSettings, TrustedNetwork, dual_stack, listen,
+    RequestHandler, Server, ShutdownOutcome, TlsSettings, TrustedNetwork, accept_error, dual_stack,
+    listen,
 };
 pub use statistics::{
     BackendStatistics, EndpointStatistics, GatewayStatistics, MAX_SERIES, NO_ROUTE, OTHER,

@@ -7,7 +7,7 @@ use std::{fs, path::Path, time::Duration};
 
 use anyhow::Context;
 use krakend_proto::{
-    join::{JoinRole, JoinToken, connect, enrolment_tls},
+    join::{DirectDialer, JoinRole, JoinToken, connect, enrolment_tls},
     node::{EnrollManagerRequest, EnrollManagerResponse},
 };
 use krakend_settings::{read_token, strip_whitespace};
@@ -137,7 +137,7 @@ async fn enroll_at(
 ) -> Result<EnrollManagerResponse, EnrollmentError> {
     let transient = |reason: String| EnrollmentError::Transient(reason);
     let tls = enrolment_tls(token.ca_sha256).map_err(|error| transient(error.to_string()))?;
-    let mut connection = connect(address, tls)
+    let mut connection = connect(&DirectDialer, address, tls)
         .await
         .map_err(|error| transient(error.to_string()))?;
     let request = EnrollManagerRequest {

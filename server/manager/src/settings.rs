@@ -107,6 +107,7 @@ pub struct ManagerConfig {
     pub timers: TimersProfile,
     pub grace_ms: u64,
     pub reap_ms: u64,
+    pub cut_off_hold: std::time::Duration,
     pub lease_ms: u64,
     pub certificate_life_ms: u64,
     pub backups: Option<BackupSettings>,
@@ -127,6 +128,13 @@ pub struct ManagerConfig {
 }
 
 impl ManagerConfig {
+    pub fn contact_loss(&self) -> krakend_domain::ContactLossRules {
+        krakend_domain::ContactLossRules {
+            grace: std::time::Duration::from_millis(self.grace_ms),
+            hold: self.cut_off_hold,
+        }
+    }
+
     /// This manager's name, and the addresses at which others reach it.
     pub fn manager_node(&self) -> ManagerNode {
         ManagerNode {
@@ -235,6 +243,7 @@ impl PartialSettings {
             trusted_proxies: diagnostics
                 .value_or_default(proxies::resolve(self.trusted_proxies.as_deref())),
             grace_ms: self.grace_s.unwrap_or(60).saturating_mul(1000),
+            cut_off_hold: std::time::Duration::from_secs(self.cut_off_hold_s.unwrap_or(3_600)),
             reap_ms: self.reap_s.unwrap_or(259_200).saturating_mul(1000),
             lease_ms: self.lease_s.unwrap_or(604_800).saturating_mul(1000),
             certificate_life_ms: diagnostics

@@ -10,6 +10,7 @@ use krakend_proto::{FieldLengthError, uuid_from};
 use rcgen::{CertificateParams, KeyPair};
 use zeroize::Zeroizing;
 
+use crate::cluster::NodeDialer;
 use crate::join_token::JoinCredential;
 use crate::store::{GossipKeys, NodeEnrollment, NodeStore, StoreError, new_key_file};
 use crate::trust::{ConnectError, TlsSetupError, connect, enrolment_tls};
@@ -41,6 +42,7 @@ pub enum EnrollError {
 
 /// Enrols with one manager and stores the result. `previous_id` is an earlier id of this node that it wants to keep.
 pub async fn enroll(
+    dialer: &NodeDialer,
     store: &NodeStore,
     credential: &JoinCredential,
     address: &str,
@@ -63,12 +65,12 @@ pub async fn enroll(
             (token.ca_sha256, address.to_owned())
         }
         JoinCredential::Secrets(secrets) => {
-            let manager = discover(address, secrets).await?;
+            let manager = discover(dialer, address, secrets).await?;
             request.join_secret_proof = manager.secret.prove(&request.csr_pem).into();
             (manager.ca_sha256, manager.address)
         }
     };
-    let mut connection = connect(&target, enrolment_tls(ca_sha256)?).await?;
+    let mut connection = connect(dialer, &target, enrolment_tls(ca_sha256)?).await?;
     let response = tokio::time::timeout(RESPONSE_TIMEOUT, connection.client.enroll(request))
         .await
         .map_err(|_| EnrollError::Timeout(address.into()))?

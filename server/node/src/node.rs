@@ -206,6 +206,7 @@ async fn run_with_notifier(
         operations: operations.clone(),
         log_throttle: Default::default(),
         time: Default::default(),
+        local_ip: Default::default(),
     };
     let connector_task = tokio::spawn(async move {
         if has_managers {

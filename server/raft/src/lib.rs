@@ -29,7 +29,8 @@ pub use group::{
     Alarm, AlarmKind, AppliedProposal, ClockReading, ClockStatus, DiskProbe, DiskSettings,
     DiskStats, DiskUsage, GroupConfig, GroupHandle, GroupStatus, LeadershipConfirmationCounts,
     LeadershipStatus, MEMBERSHIP_CHANGE_TIMEOUT, MemberStatus, RaftRole, RelayError, RelayHandler,
-    ReplicationLag, SnapshotSettings, SnapshotStats, StateView,
+    RelayStreamHandler, RelayedMessages, RelayedStream, ReplicationLag, SnapshotSettings,
+    SnapshotStats, StateView,
 };
 #[doc(hidden)]
 pub use krakend_storage::failpoint;

@@ -14,10 +14,12 @@ pub struct RaftTimers {
     /// A follower starts an election after receiving nothing for a random time between this and `election_max_ms`.
     pub election_min_ms: u64,
     pub election_max_ms: u64,
+    /// The longest round trip between managers at which the group works.
+    pub max_round_trip: Duration,
 }
 
 impl RaftTimers {
-    /// Timers for a single site. A follower waits for `election_max_ms` plus a random election timeout, 1.0 to 1.4 s in total. A
+    /// Timers for sites up to a continent apart. A follower waits for `election_max_ms` plus a random election timeout, 1.0 to 1.4 s in total. A
     /// leader therefore survives a process or disk stall of half a second, and a silently partitioned leader is replaced within
     /// 1.5 s. A leader whose process exits is replaced without this wait.
     pub fn lan() -> Self {
@@ -25,16 +27,17 @@ impl RaftTimers {
             heartbeat_ms: 100,
             election_min_ms: 300,
             election_max_ms: 700,
+            max_round_trip: Duration::from_millis(250),
         }
     }
 
-    /// Timers for several sites. The round-trip time must be below the heartbeat interval, because a response counts only until
-    /// the next heartbeat.
+    /// Timers for longer round trips, or for links that drop out for seconds.
     pub fn wan() -> Self {
         Self {
             heartbeat_ms: 500,
             election_min_ms: 2_500,
             election_max_ms: 5_000,
+            max_round_trip: Duration::from_millis(500),
         }
     }
 
@@ -43,10 +46,22 @@ impl RaftTimers {
         Duration::from_millis(self.election_max_ms)
     }
 
-    /// The head start that the other voters give the preferred successor of a leader whose process has exited. It has to cover a
-    /// round trip and a flush, or both become candidates, split the vote, and wait for the election timeout.
-    pub(crate) fn takeover_delay(&self) -> Duration {
+    /// How long a request of Raft waits for its response. It has to cover the three round trips of a new connection.
+    pub(crate) fn response_timeout(&self) -> Duration {
+        4 * self.max_round_trip
+    }
+
+    /// The age of the last acknowledged heartbeat at which a member counts as unreachable. One heartbeat is in flight at a time,
+    /// so that age reaches two round trips.
+    pub(crate) fn ack_timeout(&self) -> Duration {
+        2 * self.max_round_trip + Duration::from_millis(self.heartbeat_ms)
+    }
+
+    /// The head start that the other voters give the preferred successor of a leader whose process has exited. It has to cover
+    /// its requests and a flush, or both become candidates, split the vote, and wait for the election timeout.
+    pub(crate) fn takeover_delay(&self, round_trip: Duration) -> Duration {
         Duration::from_millis(self.election_min_ms / 3)
+            + 2 * round_trip.min(self.response_timeout())
     }
 
     pub(crate) fn config(&self, keep_entries: u64) -> Result<Arc<Config>, OpenError> {

@@ -184,6 +184,7 @@ pub fn severity(node: &Node) -> u8 {
         (NodeState::Down, _) => 6,
         (NodeState::Unreachable, _) => 5,
         (NodeState::Active, ApplyStatus::Refused) => 4,
+        (NodeState::Active, _) if !node.conditions.is_empty() => 4,
         (NodeState::Active, _) if node.ready == Some(false) || node.duplicate_since.is_some() => 3,
         (NodeState::Active, _) if node.drift.is_some() || node.draining_since.is_some() => 2,
         (NodeState::Active, _) => 1,

@@ -199,6 +199,9 @@ pub(crate) mod tests {
             moved: None,
             session_manager: None,
             heard_at: None,
+            relayed_by: None,
+            conditions: Vec::new(),
+            cut_off_until: None,
             gossip: None,
         }
     }

@@ -12,9 +12,23 @@ pub fn for_node(node: &Node) -> (StatusMark, &'static str) {
         NodeState::Active if node.duplicate_since.is_some() => {
             (StatusMark::Unreachable, "duplicate id")
         }
+        _ if node.cut_off_until.is_some() => (StatusMark::Unreachable, "no contact"),
+        NodeState::Active if !node.conditions.is_empty() => (
+            StatusMark::Unreachable,
+            condition_label(&node.conditions[0].kind),
+        ),
         NodeState::Active if node.draining_since.is_some() => (StatusMark::Held, "drained"),
         NodeState::Active if node.ready == Some(false) => (StatusMark::Unreachable, "not ready"),
         state => for_node_state(state),
+    }
+}
+
+fn condition_label(kind: &str) -> &'static str {
+    match kind {
+        "no-session" => "no session",
+        "version-behind" | "access-behind" => "behind",
+        "not-accepting" => "not accepting",
+        _ => "impaired",
     }
 }
 

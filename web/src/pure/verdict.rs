@@ -153,7 +153,9 @@ fn from_incident(inputs: &HealthVerdictInputs<'_>, incident: &Incident) -> Healt
         ],
     };
     let detailed = match incident.kind.as_str() {
-        "nodes-unreachable" => unresponsive_nodes(inputs, &verdict),
+        "nodes-unreachable" => {
+            cut_off_nodes(inputs, &verdict).or_else(|| unresponsive_nodes(inputs, &verdict))
+        }
         "manager-unreachable" => missing_managers(inputs).map(|it| HealthVerdict {
             title: it.title,
             lines: it.lines,
@@ -162,6 +164,32 @@ fn from_incident(inputs: &HealthVerdictInputs<'_>, incident: &Incident) -> Healt
         _ => None,
     };
     detailed.unwrap_or(verdict)
+}
+
+/// Rewrites the `verdict` of a `nodes-unreachable` incident if the nodes are more likely cut off than dead.
+fn cut_off_nodes(
+    inputs: &HealthVerdictInputs<'_>,
+    verdict: &HealthVerdict,
+) -> Option<HealthVerdict> {
+    let cut_off = || {
+        inputs
+            .nodes
+            .iter()
+            .filter(|node| node.cut_off_until.is_some())
+    };
+    let ends = cut_off().filter_map(|node| clock::parse(node.cut_off_until.as_deref()?));
+    let first_end = inputs.zone.format_hms(ends.min()?);
+    Some(HealthVerdict {
+        mark: StatusMark::Unreachable,
+        title: format!("No contact with {}.", format_names(cut_off())),
+        lines: vec![
+            "They fell silent together, so they may be cut off and still serve.".to_owned(),
+            format!(
+                "They stay in DNS until {first_end}. Check the network between them and the managers."
+            ),
+        ],
+        ..verdict.clone()
+    })
 }
 
 /// Adds the nodes' details to the `verdict` of a `nodes-unreachable` incident.

@@ -105,6 +105,8 @@ const LONG_RUNS: &[(&str, &str)] = &[
     ("jepsen-like-tests::all", "dashboard_rollouts::"),
     ("jepsen-like-tests::all", "dashboard_versions::"),
     ("jepsen-like-tests::all", "packages::installed_packages"),
+    ("jepsen-like-tests::all", "sites::a_node_that_only_gossips"),
+    ("jepsen-like-tests::all", "sites::slow_link"),
     ("krakend-bench", "longevity::"),
     ("krakend-domain", "life_cycle::tests::simulation::"),
     ("krakend-domain", "rollout::tests::late_failures::"),

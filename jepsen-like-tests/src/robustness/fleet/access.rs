@@ -28,8 +28,8 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// An API key or a token.
 #[derive(Clone, Debug)]
-struct Credential {
-    name: String,
+pub(super) struct Credential {
+    pub name: String,
     /// The endpoint that checks it.
     path: &'static str,
     secret: String,
@@ -95,7 +95,7 @@ impl AccessWorkload {
     }
 
     /// Sends a request to one manager after another, until one accepts it.
-    async fn send_until_accepted(&self, request: HttpRequest) -> Value {
+    pub(super) async fn send_until_accepted(&self, request: HttpRequest) -> Value {
         let clients = &self.fleet.clients;
         let key = format!("access-{}", clients.unique_value());
         let request = request.header("idempotency-key", key);
@@ -129,7 +129,7 @@ impl AccessWorkload {
     }
 
     /// Returns a new credential, and the request that revokes it.
-    async fn create(&self, number: usize) -> Result<(Credential, HttpRequest)> {
+    pub(super) async fn create(&self, number: usize) -> Result<(Credential, HttpRequest)> {
         let is_key = number.is_multiple_of(2);
         let name = format!("{}-{number}", if is_key { "key" } else { "token" });
         let (path, secret, revocation) = if is_key {
@@ -183,12 +183,12 @@ impl AccessWorkload {
         Ok(())
     }
 
-    async fn gateway_address(&self, node: usize) -> SocketAddr {
+    pub(super) async fn gateway_address(&self, node: usize) -> SocketAddr {
         SocketAddr::new(self.fleet.nodes.lock().await[node].api.ip(), GATEWAY_PORT)
     }
 
     /// Returns whether the node accepts the credential, or `None` if it does not serve.
-    async fn probe(
+    pub(super) async fn probe(
         &self,
         node: usize,
         address: SocketAddr,

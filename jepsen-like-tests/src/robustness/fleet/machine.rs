@@ -45,6 +45,8 @@ pub struct NodeMachine {
     namespace: String,
     program: PathBuf,
     planted_bug: Option<String>,
+    /// Variables that override its settings file.
+    overrides: Vec<(&'static str, String)>,
     clock: Option<FakeWallClock>,
     process: Option<ChildProcess>,
     paused: bool,
@@ -91,6 +93,7 @@ impl NodeMachine {
             namespace: lab.namespace(host),
             program: options.program.to_owned(),
             planted_bug: options.planted_bug.map(str::to_owned),
+            overrides: Vec::new(),
             clock,
             stops: 0,
             process: None,
@@ -107,6 +110,14 @@ impl NodeMachine {
             Some(clock) => clock.set_offset(ahead_s),
             None => Ok(()),
         }
+    }
+
+    /// Makes a balancer the node's only seed, and turns its gossip off.
+    pub fn move_behind(&mut self, balancer: SocketAddr) {
+        self.overrides = vec![
+            ("KRAKEND_NODE_SEED", balancer.to_string()),
+            ("KRAKEND_NODE_GOSSIP", "false".into()),
+        ];
     }
 
     fn settings_path(&self) -> PathBuf {
@@ -132,7 +143,10 @@ impl NodeMachine {
         let log = self.dir.join("log");
         let clock = self.clock.as_ref().map(FakeWallClock::environment);
         let clock = clock.unwrap_or_default();
-        let clock = clock.iter().map(|(name, value)| (*name, value.as_str()));
+        let clock = clock
+            .iter()
+            .chain(&self.overrides)
+            .map(|(name, value)| (*name, value.as_str()));
         let bug = self.planted_bug.as_deref();
         let bug = bug.map(|bug| ("KRAKEND_PLANTED_BUG", bug));
         let environment: Vec<_> = bug.into_iter().chain(clock).collect();

@@ -1,13 +1,15 @@
-//! Runs real `krakend-node` processes on separate hosts for the workloads `seats`, `lifecycle`, `lease`, `rollout`, `access` and `teams`.
+//! Runs real `krakend-node` processes on separate hosts for the workloads `seats`, `lifecycle`, `lease`, `rollout`, `access`, `teams` and `sites`.
 //! Injects faults into them, and checks that the managers' view of them converges to their actual state.
 
 mod access;
+mod balancer;
 mod converge;
 mod leases;
 mod machine;
 mod plan;
 mod rollouts;
 mod setup;
+mod sites;
 mod teams;
 mod versions;
 
@@ -34,6 +36,7 @@ pub use machine::{NodeMachine, NodeMachineOptions};
 pub use plan::has_early_clock_jump;
 pub use rollouts::RolloutWorkload;
 pub use setup::{create_join_token, install_license};
+pub use sites::SitesWorkload;
 pub use teams::TeamWorkload;
 
 /// The number of nodes in a run.
@@ -56,6 +59,8 @@ const GATEWAY_FLEET: &str = "gateways";
 pub struct TestFleet {
     nodes: Arc<tokio::sync::Mutex<Vec<NodeMachine>>>,
     network: LabNetwork,
+    /// Only in the `sites` workload, which then has the only faults of nodes.
+    balancer: Option<Arc<balancer::Balancer>>,
     dir: PathBuf,
     /// The number of manager hosts. Node hosts are numbered after them.
     managers: usize,
@@ -92,6 +97,7 @@ pub fn host_count(workloads: &[WorkloadKind]) -> usize {
         WorkloadKind::Rollout,
         WorkloadKind::Access,
         WorkloadKind::Teams,
+        WorkloadKind::Sites,
     ];
     if workloads.iter().any(|it| node_workloads.contains(it)) {
         NODE_COUNT
@@ -106,6 +112,7 @@ pub fn serves_versions(workloads: &[WorkloadKind]) -> bool {
         WorkloadKind::Rollout,
         WorkloadKind::Access,
         WorkloadKind::Teams,
+        WorkloadKind::Sites,
     ];
     serving.iter().any(|workload| workloads.contains(workload))
 }
@@ -157,12 +164,21 @@ impl TestFleet {
         let nodes = (0..NODE_COUNT)
             .map(|number| NodeMachine::new(lab, managers + number, number, node_options));
         let mut nodes = nodes.collect::<Result<Vec<_>>>()?;
+        let mut balancer = None;
+        if options.workloads.contains(&WorkloadKind::Sites) {
+            let started = balancer::Balancer::start(lab.bridge_address(), seeds).await?;
+            for node in &mut nodes[..sites::REMOTE_NODES] {
+                node.move_behind(started.address);
+            }
+            balancer = Some(Arc::new(started));
+        }
         for node in &mut nodes {
             node.start()?;
         }
         Ok(Self {
             nodes: Arc::new(tokio::sync::Mutex::new(nodes)),
             network,
+            balancer,
             dir,
             managers,
             clients: clients.clone(),
@@ -193,6 +209,9 @@ impl TestFleet {
         };
         let losses = with_packet_loss.then(|| plan_packet_loss(self.seed, scope));
         for steps in [Some(plan(self.seed, scope)), losses].into_iter().flatten() {
+            if self.balancer.is_some() {
+                break;
+            }
             let faults = self.clone();
             tasks.spawn(async move {
                 if let Err(error) = faults.run_plan(steps, scope.time_ms, clock).await {
@@ -361,6 +380,10 @@ impl TestFleet {
             .flat_map(|(from, to)| [Some((to, from)), (!inbound_only).then_some((from, to))])
             .flatten()
             .collect();
+        self.set_cuts(cuts).await
+    }
+
+    async fn set_cuts(&self, cuts: BTreeSet<LinkCut>) -> Result<()> {
         let network = self.network.clone();
         tokio::task::spawn_blocking(move || network.set_node_cuts(&cuts)).await?
     }

@@ -198,6 +198,9 @@ async fn run_under_faults(
     let access = fleet.filter(|_| options.workloads.contains(&WorkloadKind::Access));
     let access = access.map(fleet::AccessWorkload::new);
     let _access_tasks = access.as_ref().map(|it| it.start(&clients_stop, &all_stop));
+    let sites_stop = CancellationToken::new();
+    let sites = fleet.filter(|_| options.workloads.contains(&WorkloadKind::Sites));
+    let sites = sites.map(|fleet| fleet::SitesWorkload::start(fleet, &sites_stop));
     let mut teams = None;
     if let Some(fleet) = fleet.filter(|_| options.workloads.contains(&WorkloadKind::Teams)) {
         teams = Some(fleet::TeamWorkload::start(fleet, &clients_stop).await?);
@@ -242,6 +245,11 @@ async fn run_under_faults(
     };
     faults.await.context("carry out the faults")?;
     injector.heal().await?;
+    let mut node_results = Vec::new();
+    sites_stop.cancel();
+    if let Some(sites) = sites {
+        node_results.push(sites.finish().await);
+    }
     let ended = clock.now_ns();
     if let Some(progress) = progress {
         progress.abort();
@@ -253,7 +261,6 @@ async fn run_under_faults(
         // Without this reset, node states could not converge. An alarm that remains is caught by the clock check below.
         let _ = injector.reset_time(RECOVERY_TIMEOUT).await;
     }
-    let mut node_results = Vec::new();
     if let Some(fleet) = fleet {
         fleet.heal().await?;
         if let Some(rollouts) = &rollouts {

@@ -48,6 +48,8 @@ pub enum WorkloadKind {
     /// Five teams that publish, cancel and roll back over ten nodes: no acknowledged publication is lost or revived. Only when it
     /// is named, and not with `seats` or `rollout`.
     Teams,
+    /// Revokes keys while nodes reach the managers through a balancer, or only some of them
+    Sites,
 }
 
 const REGISTER_CLIENTS: usize = 5;

@@ -110,3 +110,32 @@ async fn an_earlier_node_takes_part_in_rollouts_and_is_never_given_a_bundle() ->
     ensure!(fleet.serving_versions().await? == [3, 5, 5]);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_of_level_13_follows_versions_across_a_failover_and_is_never_taken_for_behind()
+-> Result<()> {
+    let Some(earlier) = released_node(13) else {
+        return Ok(());
+    };
+    let mut fleet = TestFleet::start(3).await?;
+    fleet.group.wait_for_newest_level().await?;
+    fleet.pool.restart_with_binary(2, earlier).await?;
+    fleet.pool.wait_until_joined(TIMEOUT).await?;
+    fleet.queried_manager = fleet.group.follower().await?;
+    let leader = fleet.group.leader().await?;
+    fleet.group.kill(leader).await?;
+    fleet.group.restart(leader)?;
+    fleet.group.wait_until_converged().await?;
+    fleet
+        .publish(&fleet.document("second"), "--wait", 0)
+        .await?;
+    let node = fleet
+        .get(&format!("/v1/nodes/{}", fleet.pool.id(2)))
+        .await?;
+    ensure!(
+        node["version"] == "0.3.0" && node["applied_version"] == 2,
+        "{node}"
+    );
+    ensure!(node["conditions"] == serde_json::json!([]), "{node}");
+    Ok(())
+}

@@ -10,6 +10,13 @@ use super::NodePool;
 use crate::group::ManagerGroup;
 
 impl NodePool {
+    pub fn pid(&self, index: usize) -> Result<i32> {
+        let process = self.nodes[index].process.as_ref();
+        Ok(process
+            .ok_or_else(|| anyhow::anyhow!("the node does not run"))?
+            .pid())
+    }
+
     /// Starts nodes with `settings(index)` appended to each `service.yml`. These settings also select the gateway.
     pub async fn start_with_each_settings(
         group: &ManagerGroup,

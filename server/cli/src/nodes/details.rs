@@ -69,7 +69,21 @@ pub fn format_node(node: &api::Node) -> String {
         "Draining",
         draining.map(|since| format!("since {since}: no new traffic")),
     );
+    for condition in &node.conditions {
+        add(
+            "Problem",
+            Some(format!("since {}: {}", condition.since, condition.message)),
+        );
+    }
     add("Down at", node.down_at.clone());
+    let cut_off = node.cut_off_until.as_ref();
+    add(
+        "No contact",
+        cut_off.map(|until| {
+            format!("most of its fleet fell silent too, so it stays in DNS until {until}")
+        }),
+    );
+    add("Relayed by", node.relayed_by.clone());
     add("Refusal", node.refusal.clone());
     add(
         "Gossip",

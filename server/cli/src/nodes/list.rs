@@ -119,12 +119,14 @@ fn state_cell(node: &api::Node) -> TableCell {
         (node.draining_since.is_some() && is_live, "draining"),
         (node.ready == Some(false), "not ready"),
         (node.refusal.is_some() && is_live, "refuses"),
+        (node.cut_off_until.is_some(), "no contact"),
         (node.drift.is_some(), "drift"),
         (node.gossip_blocked_since.is_some(), "gossip blocked"),
         (node.free_version_since.is_some(), "free version"),
         (node.duplicate_since.is_some(), "duplicate id"),
     ];
     words.extend(notes.iter().filter(|it| it.0).map(|it| it.1.to_owned()));
+    words.extend(node.conditions.iter().map(api::NodeCondition::label));
     let highlight = match node.state {
         api::NodeState::Active if words.len() == 1 => Some(HighlightColour::Good),
         api::NodeState::Active | api::NodeState::Unreachable => Some(HighlightColour::Warning),

@@ -1,5 +1,6 @@
 //! Table-driven tests of single life-cycle transitions. [`simulation`] tests random sequences of them.
 
+mod contact_loss;
 mod liveness;
 mod reaping;
 mod simulation;

@@ -31,6 +31,7 @@ mod leases;
 mod legacy;
 mod licensing;
 mod membership;
+mod node_conditions;
 mod node_leave;
 mod node_operations;
 mod node_profiles;
@@ -166,6 +167,7 @@ pub struct ClusterState {
     pub(crate) changes: Table<Change>,
     pub(crate) owners: Table<OwnerRecord>,
     pub(crate) change_counters: Table<ChangeCounters>,
+    pub(crate) node_conditions: OrdMap<NodeId, crate::NodeConditions>,
     legacy: legacy::LegacyRecords,
 }
 
@@ -342,6 +344,7 @@ impl ApplyTransaction<'_> {
                 by,
                 problem,
             } => self.apply_report_restart(*node_id, by, problem.as_deref()),
+            Command::SetNodeConditions(changes) => Ok(self.apply_set_node_conditions(changes)),
             Command::ReportDrift { node_id, drift } => {
                 self.apply_report_drift(*node_id, drift.as_ref())
             }

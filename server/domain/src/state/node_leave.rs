@@ -72,6 +72,7 @@ impl ApplyTransaction<'_> {
             SeatStatus::Free
         };
         let node = node.finish();
+        self.clear_node_conditions(node_id);
         if !hold_seat {
             self.clear_node_operations(node_id);
         }

@@ -178,6 +178,7 @@ impl ApplyTransaction<'_> {
             node.seat = SeatStatus::Free;
         }
         let node = node.finish();
+        self.clear_node_conditions(node_id);
         if to == NodeState::Removed {
             self.clear_node_operations(node_id);
             self.record_former_node(&node, reason);

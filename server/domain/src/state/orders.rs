@@ -21,6 +21,16 @@ impl ClusterState {
         self.orders.get(&node.fleet)?.nodes.get(&node.id).copied()
     }
 
+    /// The generation of the fleet's last publication or order. It changes with everything that any of its nodes must act on.
+    pub fn newest_generation(&self, fleet: &FleetName) -> u64 {
+        let published = self.fleets.get(fleet).map_or(0, |fleet| fleet.generation);
+        let Some(orders) = self.orders.get(fleet) else {
+            return published;
+        };
+        let own = orders.nodes.values().map(|order| order.generation);
+        own.fold(published.max(orders.base.generation), u64::max)
+    }
+
     /// The version and gateway assigned to every node of the fleet that has no individual assignment.
     pub fn base_order(&self, fleet: &FleetName) -> NodeAssignment {
         match (self.orders.get(fleet), self.fleets.get(fleet)) {

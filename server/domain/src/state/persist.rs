@@ -86,6 +86,10 @@ impl ClusterState {
             RecordKey::Enforcement(fleet) => self.enforcements.get(fleet).map(encode),
             RecordKey::TokenScope(id) => self.token_scopes.get(id).map(encode),
             RecordKey::Drain(id) => self.drains.get(id).map(encode),
+            RecordKey::NodeConditions(id) => self
+                .node_conditions
+                .get(id)
+                .map(|conditions| conditions.encode(level)),
             RecordKey::Drift(id) => self.drifts.get(id).map(encode),
             RecordKey::RemovedManagers => {
                 (!self.removed_managers.is_empty()).then(|| encode(&self.removed_managers))
@@ -222,6 +226,10 @@ impl ClusterState {
                 self.certificates.insert(*id, decode(&key, value)?);
             }
             RecordKey::LicenseNotes => self.license_tracking = decode(&key, value)?,
+            RecordKey::NodeConditions(id) => {
+                self.node_conditions
+                    .insert(*id, Format::decode(&key, value)?);
+            }
             RecordKey::NodeNote(id) => {
                 self.gossip_blockages.insert(*id, decode(&key, value)?);
             }

@@ -157,6 +157,12 @@ impl ClusterState {
             .chain(self.version_team_keys())
             .chain(self.owners.keys())
             .chain(self.change_counters.keys())
+            .chain(
+                self.node_conditions
+                    .keys()
+                    .copied()
+                    .map(RecordKey::NodeConditions),
+            )
     }
 
     fn audit_keys(&self, trail: AuditTrail) -> impl Iterator<Item = RecordKey> + '_ {

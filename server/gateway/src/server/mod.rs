@@ -1,5 +1,6 @@
 //! Serves a gateway on a port: accepts client connections, serves them, and shuts down without losing a request.
 
+mod accept_failure;
 mod activity;
 mod bind;
 mod body_reader;
@@ -17,6 +18,7 @@ mod settings;
 mod tls;
 mod upgrade;
 
+pub use accept_failure::accept_error;
 pub use bind::{BindError, dual_stack, listen};
 pub use connection_limit::ConnectionLimits;
 pub use http2::{HeadTranscoder, TranscodeStep};
@@ -332,11 +334,11 @@ async fn accept_loop<H: RequestHandler>(
                     admission.serve(stream, peer, handler, signals)
                 });
                 if let Err(error) = serving {
-                    tracing::warn!(%error, "a client connection could not be served");
+                    accept_failure::record(&error);
                 }
             }
             Err(error) => {
-                tracing::warn!(%error, "a client connection could not be accepted");
+                accept_failure::record(&error);
                 open_files::record_error(&error);
                 tokio::time::sleep(ACCEPT_BACKOFF).await;
             }

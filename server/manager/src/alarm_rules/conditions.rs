@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use krakend_alerting::{ActiveAlarm, AlarmKind};
 use krakend_domain::{
-    ClusterState, FleetName, IncidentSeverity, IncidentSubject, IncidentValue, LicenseState,
-    LowTrafficAction, MINUTE_MS, Millis, NodeId, NodeRecord, NodeState, RolloutPhase, format_date,
-    plural,
+    ClusterState, ContactLossRules, FleetName, IncidentSeverity, IncidentSubject, IncidentValue,
+    LicenseState, LowTrafficAction, MINUTE_MS, Millis, NodeId, NodeRecord, NodeState, RolloutPhase,
+    format_date, plural,
 };
 use krakend_raft::StateView;
 
@@ -45,7 +45,8 @@ pub fn evaluate(context: &AlarmContext, view: &StateView) -> Vec<ActiveAlarm> {
     let is_not_ready = |id| context.nodes.sessions.info(id).is_some_and(|it| !it.ready);
     for fleet in state.fleets().map(|it| &it.name) {
         found.extend(
-            no_nodes(state, fleet, now, is_not_ready).or_else(|| unreachable_nodes(state, fleet)),
+            no_nodes(state, fleet, now, is_not_ready)
+                .or_else(|| unreachable_nodes(state, fleet, context.settings.contact_loss(), now)),
         );
         found.extend(refused_version(state, fleet));
         found.extend(unready_nodes(state, fleet, now, is_not_ready));
@@ -58,7 +59,7 @@ pub fn evaluate(context: &AlarmContext, view: &StateView) -> Vec<ActiveAlarm> {
     found
 }
 
-fn format_names(nodes: &[&NodeRecord]) -> String {
+pub(super) fn format_names(nodes: &[&NodeRecord]) -> String {
     // Each start of an ephemeral container is another node, often with the same name.
     let all: BTreeSet<_> = nodes.iter().map(|it| it.name.as_str()).collect();
     let names: Vec<_> = all.iter().copied().take(MAX_LISTED_NODES).collect();
@@ -77,7 +78,12 @@ fn active_nodes<'a>(state: &'a ClusterState, fleet: &FleetName) -> Vec<&'a NodeR
         .collect()
 }
 
-fn unreachable_nodes(state: &ClusterState, fleet: &FleetName) -> Option<ActiveAlarm> {
+fn unreachable_nodes(
+    state: &ClusterState,
+    fleet: &FleetName,
+    contact_loss: ContactLossRules,
+    now: Millis,
+) -> Option<ActiveAlarm> {
     let active = state.undrained_nodes(fleet).count();
     // An ephemeral node that vanishes is routine, as long as others serve.
     let lost = state
@@ -87,11 +93,16 @@ fn unreachable_nodes(state: &ClusterState, fleet: &FleetName) -> Option<ActiveAl
         .filter(|it| active == 0 || !state.is_ephemeral(it.id))
         .collect();
     let since_ms = lost.iter().map(|it| it.state_since_ms).min()?;
-    let description = format!(
-        "no contact with {}; fleet {fleet} has {} left in traffic",
-        format_names(&lost),
-        plural(active, "node")
-    );
+    let consequence = match contact_loss.cut_off_nodes(state, fleet, now).len() {
+        0 => format!(
+            "fleet {fleet} has {} left in traffic",
+            plural(active, "node")
+        ),
+        count => format!(
+            "{count} nodes of fleet {fleet} fell silent together, so they may be cut off and still serve"
+        ),
+    };
+    let description = format!("no contact with {}; {consequence}", format_names(&lost));
     let value = IncidentValue::share(lost.len() as u64, (lost.len() + active) as u64);
     Some(
         ActiveAlarm::new(AlarmKind::NodesUnreachable, since_ms, description)

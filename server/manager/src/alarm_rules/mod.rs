@@ -12,6 +12,7 @@ mod expiring_keys;
 pub mod health;
 mod ignored_features;
 mod node_certificates;
+pub mod node_conditions;
 mod rollouts;
 mod stale_names;
 
@@ -108,6 +109,7 @@ pub fn all_alarms(context: &AlarmContext, view: &StateView) -> Vec<ActiveAlarm> 
     alarms.extend(crate::licensing::alarms(&context.licensing, view));
     alarms.extend(gossip_blocked_alarm(&view.state));
     alarms.extend(drift_alarm(&view.state));
+    alarms.extend(node_conditions::alarms(state));
     alarms.extend(ejected_hosts::alarms(&view.state));
     alarms.extend(stale_names::alarms(
         state,
@@ -235,7 +237,7 @@ pub fn gossip_blocked_alarm(state: &ClusterState) -> Option<ActiveAlarm> {
         AlarmKind::GossipBlocked,
         since_ms,
         format!(
-            "gossip does not reach {} with a working session ({}{more}): open UDP port 7000 between managers and nodes, in both directions",
+            "gossip does not reach {} with a working session ({}{more}): open UDP port 7000 between managers and nodes, in both directions, or set `gossip: false` on these nodes",
             plural(blocked.len(), "node"),
             names.join(", ")
         ),

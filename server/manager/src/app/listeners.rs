@@ -4,6 +4,9 @@ use tokio::net::{TcpListener, UdpSocket};
 
 use crate::{dns, exit::StartupSettingsError, http, settings::ManagerConfig};
 
+/// After a failover, all nodes connect within a second.
+const NODE_BACKLOG: i32 = 4_096;
+
 /// The bound sockets on which a manager accepts connections.
 pub(crate) struct ManagerListeners {
     pub http: TcpListener,
@@ -31,7 +34,7 @@ pub async fn listen(settings: &ManagerConfig) -> anyhow::Result<(ManagerListener
         http: http::bind(&settings.listen_http)
             .await
             .map_err(|error| bind_error("listen_http", &settings.listen_http, &error))?,
-        nodes: tcp("listen_nodes", settings.listen_nodes.clone()).await?,
+        nodes: with_long_backlog(tcp("listen_nodes", settings.listen_nodes.clone()).await?)?,
         managers: tcp("listen_managers", settings.listen_managers.clone()).await?,
         dns: match &settings.listen_dns {
             Some(listen) => {
@@ -42,6 +45,11 @@ pub async fn listen(settings: &ManagerConfig) -> anyhow::Result<(ManagerListener
         },
     };
     Ok((ports, gossip))
+}
+
+fn with_long_backlog(listener: TcpListener) -> std::io::Result<TcpListener> {
+    rustix::net::listen(&listener, NODE_BACKLOG)?;
+    Ok(listener)
 }
 
 /// Only permanent errors count as invalid settings. A port may become free, and an address or name may appear while the machine

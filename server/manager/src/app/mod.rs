@@ -88,7 +88,11 @@ fn spawn_tasks(app: &ManagerApp, ports: ManagerListeners) -> JoinSet<anyhow::Res
     tasks.spawn(nodes::serve(app.nodes.clone(), ports.nodes));
     tasks.spawn(http::serve(api.clone(), ports.http));
     if let Some(listeners) = ports.dns {
-        tasks.spawn(dns::serve(group(), listeners, stop()));
+        let source = dns::ZoneSource {
+            group: group(),
+            contact_loss: api.settings.contact_loss(),
+        };
+        tasks.spawn(dns::serve(source, listeners, stop()));
     }
     tasks.spawn(control::run(app.control.clone()));
     tasks.spawn(control::stay_reachable(app.control.clone()));
@@ -210,6 +214,7 @@ pub(crate) async fn open(
         stop: stop.clone(),
     });
     relay_dispatch::install_handler(&api);
+    nodes::install_relay_handler(&nodes);
     let app = ManagerApp {
         api,
         control,

@@ -8,7 +8,7 @@ use std::{
 use anyhow::{Context, anyhow};
 use krakend_cli::output::write_to;
 use krakend_log::print_stderr;
-use krakend_proto::join::{JoinSecret, discover};
+use krakend_proto::join::{DirectDialer, JoinSecret, discover};
 use krakend_settings::{host_and_port, parse_duration, read_secret, split_secrets};
 
 use crate::settings::NODE_PORT;
@@ -41,7 +41,7 @@ impl HttpsCaArgs {
         let secrets = secrets.context("the join secret cannot be used")?;
         let (started, mut reported) = (Instant::now(), String::new());
         loop {
-            match discover(&seed, &secrets).await {
+            match discover(&DirectDialer, &seed, &secrets).await {
                 Ok(discovery) => {
                     return write_to(self.file.as_deref(), discovery.https_ca_pem.as_bytes());
                 }

@@ -23,8 +23,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures::future::join_all;
 use krakend_domain::{
-    Command, ManagerRecord, NodeLifeCycleTimeouts, RELEASED_LEVEL, TokenRecord, plan_life_cycle,
+    Command, ConditionPlanner, ManagerRecord, NodeLifeCycleTimeouts, RELEASED_LEVEL, TokenRecord,
+    plan_life_cycle,
 };
 use krakend_gossip::{ClusterHint, GossipHandle, LeaderHint};
 use krakend_raft::{GroupHandle, LeadershipStatus, ProposeError, supported_level};
@@ -54,6 +56,7 @@ pub use rollouts::drive_rollouts;
 pub use statefulset::forming_advice;
 
 const LOOP_INTERVAL: Duration = Duration::from_millis(250);
+const MAX_CONCURRENT_TRANSITIONS: usize = 128;
 const TICK_INTERVAL: Duration = Duration::from_secs(60);
 /// Delay before retrying a failed write of the admin token file.
 const WRITE_RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -134,6 +137,8 @@ async fn run_leader_term(control: &Arc<ControlLoopContext>, term: u64, seeds: &m
     let me = control.group.identity().manager_id;
     let mut bootstrapped = begin_term(control, term).await;
     let mut observer = NodeObserver::new(Instant::now());
+    let mut conditions = ConditionPlanner::default();
+    let term_start = Instant::now();
     let mut reconciler = MembershipReconciler::default();
     let mut pruner = VersionPruner::default();
     let mut budget = BudgetPlanner::default();
@@ -154,6 +159,7 @@ async fn run_leader_term(control: &Arc<ControlLoopContext>, term: u64, seeds: &m
             // A partitioned leader sees every node as dead. Discard those observations, so that it does not act on them when the
             // partition heals.
             observer = NodeObserver::new(Instant::now());
+            conditions = ConditionPlanner::default();
             tokio::select! {
                 _ = leadership.changed() => {}
                 () = tokio::time::sleep(LOOP_INTERVAL) => {}
@@ -170,7 +176,13 @@ async fn run_leader_term(control: &Arc<ControlLoopContext>, term: u64, seeds: &m
         seeds.poll(control);
         let observed = observer.observe(control, &view.state);
         let now_ms = clock::group_time_ms(&view.state);
-        let mut commands = plan_life_cycle(&view.state, &observed, now_ms, &settings);
+        let transitions = plan_life_cycle(&view.state, &observed, now_ms, &settings);
+        let mut commands = Vec::from_iter(conditions.plan(
+            &view.state,
+            |node| control.sessions.observe(&view.state, node),
+            term_start.elapsed(),
+            now_ms,
+        ));
         if view.state.has_unreported_license_change(now_ms) {
             commands.push(Command::Tick);
         }
@@ -182,24 +194,19 @@ async fn run_leader_term(control: &Arc<ControlLoopContext>, term: u64, seeds: &m
             control.settings.keep_versions,
             Instant::now(),
         ));
-        for command in commands {
-            let deadline = Instant::now() + PROPOSE_TIMEOUT;
-            let Err(error) = control
-                .group
-                .propose_as_leader(term, command, deadline)
-                .await
-            else {
-                continue;
-            };
-            tracing::debug!("a step was not taken: {error}");
+        // Transitions are independent of each other, and a whole site may need one at once.
+        let batches = transitions
+            .chunks(MAX_CONCURRENT_TRANSITIONS)
+            .chain(commands.chunks(1));
+        for batch in batches {
+            let proposals = batch
+                .iter()
+                .map(|command| propose_step(control, term, command.clone()));
             // If leadership was lost, the remaining commands were planned from state that may be stale.
-            let lost_leadership = matches!(
-                error,
-                ProposeError::NoLeader
-                    | ProposeError::NotBegun
-                    | ProposeError::Indeterminate { .. }
-            );
-            if lost_leadership {
+            if join_all(proposals)
+                .await
+                .contains(&StepOutcome::LostLeadership)
+            {
                 break;
             }
         }
@@ -213,6 +220,30 @@ async fn run_leader_term(control: &Arc<ControlLoopContext>, term: u64, seeds: &m
             () = tokio::time::sleep(LOOP_INTERVAL) => {}
             () = control.stop.cancelled() => return,
         }
+    }
+}
+
+#[derive(PartialEq, Eq)]
+enum StepOutcome {
+    Decided,
+    LostLeadership,
+}
+
+async fn propose_step(control: &ControlLoopContext, term: u64, command: Command) -> StepOutcome {
+    let deadline = Instant::now() + PROPOSE_TIMEOUT;
+    let Err(error) = control
+        .group
+        .propose_as_leader(term, command, deadline)
+        .await
+    else {
+        return StepOutcome::Decided;
+    };
+    tracing::debug!("a step was not taken: {error}");
+    match error {
+        ProposeError::NoLeader | ProposeError::NotBegun | ProposeError::Indeterminate { .. } => {
+            StepOutcome::LostLeadership
+        }
+        _ => StepOutcome::Decided,
     }
 }
 

@@ -87,7 +87,12 @@ impl NodeObserver {
         let mut observed = BTreeMap::new();
         let mut probes = 0;
         for node in state.nodes() {
-            let gossip = gossip.get(&node.id).copied();
+            // Gossip may remember an earlier run of a node that no longer takes part.
+            let gossip = if node.gossips() {
+                gossip.get(&node.id).copied()
+            } else {
+                Some(GossipLiveness::Disabled)
+            };
             let is_unreachable = node.state == NodeState::Unreachable;
             let signals = LivenessSignals {
                 state: node.state,
@@ -189,7 +194,8 @@ impl LivenessHistory {
         if gossip == GossipLiveness::Withdrawn && self.outlived_goodbye {
             gossip = GossipLiveness::Unknown;
         }
-        self.blocked_since = if session && !gossip.is_alive() {
+        self.blocked_since = if session && !gossip.is_alive() && gossip != GossipLiveness::Disabled
+        {
             Some(self.blocked_since.unwrap_or(now))
         } else {
             None

@@ -42,6 +42,13 @@ pub struct DnsListeners {
     tcp: TcpListener,
 }
 
+/// What the responses are built from.
+#[derive(Clone)]
+pub struct ZoneSource {
+    pub group: GroupHandle,
+    pub contact_loss: krakend_domain::ContactLossRules,
+}
+
 /// Opens the same port for UDP and TCP.
 pub async fn bind(listen: &str) -> std::io::Result<DnsListeners> {
     let udp = UdpSocket::bind(listen).await?;
@@ -51,15 +58,15 @@ pub async fn bind(listen: &str) -> std::io::Result<DnsListeners> {
 
 /// Serves DNS queries until the manager stops.
 pub async fn serve(
-    group: GroupHandle,
+    source: ZoneSource,
     listeners: DnsListeners,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
     let query_count = Arc::new(AtomicUsize::new(0));
     let serving = async {
         tokio::select! {
-            result = serve_udp(&group, &listeners.udp, &query_count) => result,
-            result = serve_tcp(&group, &listeners.tcp, &query_count, &stop) => result,
+            result = serve_udp(&source, &listeners.udp, &query_count) => result,
+            result = serve_tcp(&source, &listeners.tcp, &query_count, &stop) => result,
         }
     };
     tokio::select! {
@@ -69,7 +76,7 @@ pub async fn serve(
 }
 
 async fn serve_udp(
-    group: &GroupHandle,
+    source: &ZoneSource,
     socket: &UdpSocket,
     query_count: &AtomicUsize,
 ) -> anyhow::Result<()> {
@@ -78,7 +85,7 @@ async fn serve_udp(
         match socket.recv_from(&mut buffer).await {
             Ok((length, from)) => {
                 if let Some(response) = dns_response(
-                    group,
+                    source,
                     &buffer[..length],
                     query_count,
                     MAX_UDP_RESPONSE_BYTES,
@@ -97,7 +104,7 @@ async fn serve_udp(
 }
 
 async fn serve_tcp(
-    group: &GroupHandle,
+    source: &ZoneSource,
     listener: &TcpListener,
     query_count: &Arc<AtomicUsize>,
     stop: &CancellationToken,
@@ -111,9 +118,10 @@ async fn serve_tcp(
             .context("DNS over TCP")?;
         match listener.accept().await {
             Ok((stream, _)) => {
-                let (group, query_count, stop) = (group.clone(), query_count.clone(), stop.clone());
+                let (source, query_count, stop) =
+                    (source.clone(), query_count.clone(), stop.clone());
                 tokio::spawn(async move {
-                    if let Err(error) = serve_connection(&group, stream, &query_count, &stop).await
+                    if let Err(error) = serve_connection(&source, stream, &query_count, &stop).await
                     {
                         tracing::debug!("a connection for DNS ended: {error}");
                     }
@@ -130,7 +138,7 @@ async fn serve_tcp(
 
 /// Serves the length-prefixed queries of one TCP connection in sequence (RFC 7766).
 async fn serve_connection(
-    group: &GroupHandle,
+    source: &ZoneSource,
     mut stream: TcpStream,
     query_count: &AtomicUsize,
     stop: &CancellationToken,
@@ -148,7 +156,7 @@ async fn serve_connection(
             () = stop.cancelled() => return Ok(()),
         };
         let Some(response) = dns_response(
-            group,
+            source,
             &buffer[..length],
             query_count,
             MAX_TCP_RESPONSE_BYTES,
@@ -162,7 +170,7 @@ async fn serve_connection(
 }
 
 fn dns_response(
-    group: &GroupHandle,
+    source: &ZoneSource,
     bytes: &[u8],
     query_count: &AtomicUsize,
     max_bytes: usize,
@@ -171,9 +179,14 @@ fn dns_response(
         return error_response(bytes);
     };
     let rotation = query_count.fetch_add(1, Ordering::Relaxed);
-    let view = group.stale();
+    let view = source.group.stale();
+    let zone = zone::Zone {
+        state: &view.state,
+        contact_loss: source.contact_loss,
+        now: crate::clock::group_time_ms(&view.state),
+    };
     // The applied index is the zone's serial number, which may wrap around (RFC 1982).
-    let dns_response = zone::respond(&view.state, view.applied_index as u32, &query, rotation);
+    let dns_response = zone::respond(&zone, view.applied_index as u32, &query, rotation);
     let limit = match max_bytes {
         MAX_TCP_RESPONSE_BYTES => MAX_TCP_RESPONSE_BYTES,
         udp => query.max_bytes.min(udp),

@@ -6,7 +6,7 @@
 use std::net::SocketAddr;
 
 use hickory_proto::rr::RecordType::{self, A, AAAA, ANY, SOA, SRV};
-use krakend_domain::{ClusterState, FleetName, NodeRecord, NodeState};
+use krakend_domain::{ClusterState, ContactLossRules, FleetName, Millis, NodeRecord, NodeState};
 
 use super::message::{Code, DnsRecord, DnsRequest, DnsResponse, DnsZone};
 
@@ -15,9 +15,16 @@ const SERVICE: [&str; 2] = ["_gateway", "_tcp"];
 /// The TTL is short so that clients quickly notice nodes that join or leave.
 const TTL_S: u32 = 1;
 
+/// The inputs that decide which nodes are listed.
+pub struct Zone<'a> {
+    pub state: &'a ClusterState,
+    pub contact_loss: ContactLossRules,
+    pub now: Millis,
+}
+
 /// Builds the response to a query. `rotation` selects the node listed first, and `serial` is the zone's serial number.
 pub fn respond(
-    state: &ClusterState,
+    source: &Zone<'_>,
     serial: u32,
     request: &DnsRequest,
     rotation: usize,
@@ -40,7 +47,7 @@ pub fn respond(
     if request.edns.is_some_and(|version| version > 0) {
         return respond(Code::BADVERS, Vec::new());
     }
-    match records(state, subdomain, request, rotation) {
+    match records(source, subdomain, request, rotation) {
         Some(records) => respond(Code::NoError, records),
         None if subdomain.is_empty() => {
             let soa = matches_type(request, SOA).then(|| DnsRecord::Zone(zone.clone()));
@@ -52,7 +59,7 @@ pub fn respond(
 
 /// Returns the records of a name within the zone, or `None` if the name does not exist.
 fn records(
-    state: &ClusterState,
+    source: &Zone<'_>,
     subdomain: &[&str],
     request: &DnsRequest,
     rotation: usize,
@@ -68,8 +75,8 @@ fn records(
         _ => return None,
     };
     let fleet = fleet.parse::<FleetName>().ok();
-    let fleet = fleet.filter(|name| state.fleet(name).is_some())?;
-    let nodes = serving_nodes(state, &fleet);
+    let fleet = fleet.filter(|name| source.state.fleet(name).is_some())?;
+    let nodes = serving_nodes(source, &fleet);
     let address = |address: &SocketAddr| {
         let kind = if address.is_ipv4() { A } else { AAAA };
         matches_type(request, kind).then(|| DnsRecord::Address(address.ip()))
@@ -113,15 +120,14 @@ fn matches_type(request: &DnsRequest, kind: RecordType) -> bool {
     request.kind == kind || request.kind == ANY
 }
 
-/// The nodes that take traffic. Unreachable nodes are included: they may still be serving, and the load balancer health-checks
-/// them.
-fn serving_nodes<'a>(
-    state: &'a ClusterState,
-    fleet: &FleetName,
-) -> Vec<(&'a NodeRecord, SocketAddr)> {
+/// The nodes that take traffic. Those that are unreachable or cut off are included: they may still be serving, and the load
+/// balancer health-checks them.
+fn serving_nodes<'a>(source: &Zone<'a>, fleet: &FleetName) -> Vec<(&'a NodeRecord, SocketAddr)> {
+    let state = source.state;
+    let cut_off = source.contact_loss.cut_off_nodes(state, fleet, source.now);
     let nodes = state.nodes_of(fleet).filter(|node| {
         let is_running = matches!(node.state, NodeState::Active | NodeState::Unreachable);
-        is_running && state.draining(node.id).is_none()
+        (is_running || cut_off.contains_key(&node.id)) && state.draining(node.id).is_none()
     });
     let found = nodes.filter_map(|node| Some((node, node.gateway_address.parse().ok()?)));
     found.collect()
@@ -144,6 +150,17 @@ mod tests {
     use super::*;
     use crate::{dns::message::MAX_QUERY_BYTES, test_support::TestGroup};
 
+    fn zone(group: &TestGroup) -> Zone<'_> {
+        Zone {
+            state: &group.state,
+            contact_loss: ContactLossRules {
+                grace: std::time::Duration::from_secs(60),
+                hold: std::time::Duration::from_secs(3_600),
+            },
+            now: group.now,
+        }
+    }
+
     fn query(labels: &str, kind: RecordType) -> DnsRequest {
         let mut bytes = vec![0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
         for label in labels.split('.') {
@@ -159,7 +176,7 @@ mod tests {
     #[test]
     fn a_name_is_there_when_something_is_below_it() {
         let group = TestGroup::bootstrapped(GatewayKind::Embedded);
-        let code = |name: &str| respond(&group.state, 1, &query(name, SRV), 0).code;
+        let code = |name: &str| respond(&zone(&group), 1, &query(name, SRV), 0).code;
         for existing in [
             "nodes.krakend",
             "default.nodes.krakend",
@@ -180,9 +197,40 @@ mod tests {
     }
 
     #[test]
+    fn nodes_that_fell_silent_together_stay_listed_for_the_hold() {
+        let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
+        let ids = [crate::test_support::NODE.0.as_u128(), 11, 12]
+            .map(|id| krakend_domain::NodeId(uuid::Uuid::from_u128(id)));
+        for node_id in ids {
+            group.apply(krakend_domain::Command::RegisterNode(
+                krakend_domain::NodeRegistration {
+                    node_id,
+                    gateway_address: "10.0.0.1:8080".into(),
+                    ..crate::test_support::registration(GatewayKind::Embedded)
+                },
+            ));
+            group.apply(krakend_domain::Command::SetNodeState {
+                node_id,
+                from: NodeState::Active,
+                from_since_ms: group.now,
+                to: NodeState::Down,
+                reason: "a test".into(),
+            });
+        }
+        let listed = |group: &TestGroup| {
+            respond(&zone(group), 1, &query("default.nodes.krakend", A), 0)
+                .records
+                .len()
+        };
+        assert_eq!(listed(&group), 3);
+        group.advance_minutes(60);
+        assert_eq!(listed(&group), 0);
+    }
+
+    #[test]
     fn an_soa_query_returns_the_zone() {
         let group = TestGroup::bootstrapped(GatewayKind::Embedded);
-        let response = respond(&group.state, 9, &query("nodes.krakend", SOA), 0);
+        let response = respond(&zone(&group), 9, &query("nodes.krakend", SOA), 0);
         assert!(matches!(&response.records[..], [DnsRecord::Zone(zone)] if zone.serial == 9));
     }
 }

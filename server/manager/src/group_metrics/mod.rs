@@ -33,7 +33,7 @@ pub use messages::{GroupMetrics, MemberMetrics, MinuteMetrics};
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// Callers within this time get the same cached metrics.
 const CACHE_TTL: Duration = Duration::from_secs(1);
-const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Departures are ignored for this long after startup, because gossip replays all past departures to a new member.
 const STARTUP_GRACE: Duration = Duration::from_secs(10);
 

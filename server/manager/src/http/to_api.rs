@@ -1,5 +1,7 @@
 //! Converts records of the cluster state to API types.
 
+use std::collections::BTreeMap;
+
 use krakend_alerting::SILENCE_TIMEOUT_MS;
 use krakend_api as api;
 use krakend_domain::{
@@ -53,7 +55,28 @@ pub fn role(role: TokenRole) -> api::Role {
     }
 }
 
-pub fn node(api: &ApiContext, state: &ClusterState, node: &NodeRecord) -> api::Node {
+/// Converts nodes, in their order.
+pub fn nodes<'a>(
+    api: &ApiContext,
+    state: &ClusterState,
+    records: impl IntoIterator<Item = &'a NodeRecord>,
+) -> Vec<api::Node> {
+    let rules = api.settings.contact_loss();
+    let now = crate::clock::group_time_ms(state);
+    let mut cut_off_by_fleet = BTreeMap::new();
+    let converted = records.into_iter().map(|record| {
+        let cut_off = cut_off_by_fleet
+            .entry(&record.fleet)
+            .or_insert_with(|| rules.cut_off_nodes(state, &record.fleet, now));
+        api::Node {
+            cut_off_until: cut_off.get(&record.id).copied().map(rfc3339),
+            ..node(api, state, record)
+        }
+    });
+    converted.collect()
+}
+
+fn node(api: &ApiContext, state: &ClusterState, node: &NodeRecord) -> api::Node {
     let desired = Some(state.order(node).version).filter(|it| *it > 0);
     let recent = state.recent_samples(node.id);
     let is_current = node.state == NodeState::Active
@@ -76,7 +99,11 @@ pub fn node(api: &ApiContext, state: &ClusterState, node: &NodeRecord) -> api::N
         down_at: (node.state == NodeState::Unreachable)
             .then(|| rfc3339(node.state_since_ms + api.settings.grace_ms)),
         gateway_address: node.gateway_address.clone(),
-        gossip_address: node.gossip_address.clone(),
+        gossip_address: if node.gossips() {
+            node.gossip_address.clone()
+        } else {
+            String::new()
+        },
         gateway: gateway(node.gateway),
         gateway_version: node.gateway_version.clone(),
         version: node.version.clone(),
@@ -131,6 +158,11 @@ pub fn node(api: &ApiContext, state: &ClusterState, node: &NodeRecord) -> api::N
         }),
         session_manager: last_contact_ms.map(|_| api.settings.name.clone()),
         heard_at: last_contact_ms.map(rfc3339),
+        relayed_by: state
+            .node_conditions(node.id)
+            .and_then(|conditions| conditions.relayed_by.clone()),
+        conditions: crate::alarm_rules::node_conditions::for_node(state, node),
+        cut_off_until: None,
         gossip: None,
     }
 }

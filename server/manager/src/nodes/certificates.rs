@@ -1,6 +1,6 @@
 //! Authenticates nodes by their client certificates, and issues and renews those certificates.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, sync::Arc};
 
 use krakend_domain::{
     CertificateLifetime, ClusterState, Command, FleetName, NodeCertificateInfo, NodeId, SecretId,
@@ -21,6 +21,29 @@ const RENEWAL_SPACING_MS: u64 = 20;
 const MAX_SPREAD_MS: u64 = 300_000;
 const DAY_MS: u64 = 86_400_000;
 
+/// A client of the node service, before its certificate is verified.
+pub struct NodeCaller {
+    /// The certificate chain whose key the client holds.
+    pub chain: Arc<Vec<CertificateDer<'static>>>,
+    /// The connection's remote address, which may be that of a NAT router or a load balancer.
+    pub peer: Option<SocketAddr>,
+    /// The name of the follower that has the client's connection, if this manager does not.
+    pub relayed_by: Option<String>,
+}
+
+impl NodeCaller {
+    pub fn of<T>(request: &Request<T>) -> Result<Self, Status> {
+        let chain = request.peer_certs().ok_or_else(|| {
+            Status::unauthenticated("no client certificate: enrol with a join token first")
+        })?;
+        Ok(Self {
+            chain,
+            peer: request.remote_addr(),
+            relayed_by: None,
+        })
+    }
+}
+
 /// A node's identity, as proved by its client certificate.
 #[derive(Clone)]
 pub struct AuthenticatedNode {
@@ -29,8 +52,8 @@ pub struct AuthenticatedNode {
     pub fleet: FleetName,
     pub certificate: NodeCertificateInfo,
     expired: bool,
-    /// The connection's remote address, which may be that of a NAT router.
     pub peer: Option<SocketAddr>,
+    pub relayed_by: Option<String>,
 }
 
 /// The reason why a client certificate is not accepted.
@@ -57,11 +80,11 @@ fn rejection(code: &str, message: String) -> NodeAuthError {
 }
 
 /// Authenticates the calling node by its certificate, which must not have expired.
-pub fn authenticated_node<T>(
+pub fn authenticated_node(
     context: &NodeServiceContext,
-    request: &Request<T>,
+    caller: &NodeCaller,
 ) -> Result<AuthenticatedNode, NodeAuthError> {
-    let authenticated_node = authenticated_node_allow_expired(context, request)?;
+    let authenticated_node = authenticated_node_allow_expired(context, caller)?;
     if authenticated_node.expired {
         let end = clock::rfc3339(authenticated_node.certificate.not_after_ms);
         return Err(rejection(
@@ -73,18 +96,14 @@ pub fn authenticated_node<T>(
 }
 
 /// Like `authenticated_node`, but also accepts an expired certificate that may still be renewed.
-pub fn authenticated_node_allow_expired<T>(
+pub fn authenticated_node_allow_expired(
     context: &NodeServiceContext,
-    request: &Request<T>,
+    caller: &NodeCaller,
 ) -> Result<AuthenticatedNode, NodeAuthError> {
-    let certificates = request.peer_certs().ok_or_else(|| {
-        NodeAuthError::Status(Status::unauthenticated(
-            "no client certificate: enrol with a join token first",
-        ))
-    })?;
-    let identity = verify_chain(context, &certificates)?;
+    let identity = verify_chain(context, &caller.chain)?;
     Ok(AuthenticatedNode {
-        peer: request.remote_addr(),
+        peer: caller.peer,
+        relayed_by: caller.relayed_by.clone(),
         ..identity
     })
 }
@@ -120,6 +139,7 @@ fn verify_chain(
             },
             expired: verified.expired_at_ms.is_some(),
             peer: None,
+            relayed_by: None,
         }),
         Ok(CertifiedRole::Manager(_)) => Err(NodeAuthError::Status(Status::permission_denied(
             "a manager's certificate cannot open a node session",

@@ -3,14 +3,15 @@
 
 use std::time::Duration;
 
+use futures::TryStreamExt;
 use krakend_domain::NodeId;
-use krakend_proto::{node as wire, node::manager_message::Message as OutgoingMessage};
-use tonic::{Status, Streaming};
+use krakend_proto::node::manager_message::Message as OutgoingMessage;
+use tonic::Status;
 use uuid::Uuid;
 
 use super::{
     NodeServiceContext,
-    session::{HEARTBEAT_INTERVAL, SessionSender, send_message},
+    session::{HEARTBEAT_INTERVAL, NodeMessages, SessionSender, send_message},
 };
 
 /// How long one of the two processes has the session. Shorter than `DUPLICATE_ID_TTL`, so that the duplicate is not forgotten
@@ -22,7 +23,7 @@ pub async fn wait_for_time_slice(
     context: &NodeServiceContext,
     node_id: NodeId,
     run: Uuid,
-    messages: &mut Streaming<wire::NodeMessage>,
+    messages: &mut NodeMessages,
     out: &SessionSender,
 ) -> Result<(), Status> {
     let mut heartbeat = tokio::time::interval(HEARTBEAT_INTERVAL);
@@ -30,7 +31,7 @@ pub async fn wait_for_time_slice(
         tokio::select! {
             _ = heartbeat.tick() => send_message(out, OutgoingMessage::Heartbeat(super::heartbeat(context))).await?,
             () = context.stop.cancelled() => return Err(Status::unavailable("this manager is stopping")),
-            message = messages.message() => {
+            message = messages.try_next() => {
                 if message?.is_none() {
                     return Err(Status::cancelled("the node hung up"));
                 }

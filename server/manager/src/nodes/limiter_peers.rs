@@ -7,8 +7,14 @@ use krakend_proto::node as wire;
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 
-/// Each node's address, and whether it is active.
-type PeerTable = Arc<BTreeMap<NodeId, (SocketAddr, bool)>>;
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Peer {
+    address: SocketAddr,
+    is_active: bool,
+    gossips: bool,
+}
+
+type PeerTable = Arc<BTreeMap<NodeId, Peer>>;
 
 /// The fleets' tables at one state of the nodes, so that a thousand sessions do not each build theirs.
 #[derive(Default)]
@@ -39,13 +45,12 @@ fn peers_of(state: &ClusterState, fleet: &FleetName) -> PeerTable {
             .map(|it| it.limiter_port)
             .filter(|it| *it != 0)?;
         let gossip: SocketAddr = node.gossip_address.parse().ok()?;
-        Some((
-            node.id,
-            (
-                SocketAddr::new(gossip.ip(), port),
-                node.state == NodeState::Active,
-            ),
-        ))
+        let peer = Peer {
+            address: SocketAddr::new(gossip.ip(), port),
+            is_active: node.state == NodeState::Active,
+            gossips: node.gossips(),
+        };
+        Some((node.id, peer))
     });
     Arc::new(peers.collect())
 }
@@ -85,9 +90,10 @@ impl LimiterPeerSender {
             node_id: id.0.as_bytes().to_vec().into(),
             address: current
                 .get(id)
-                .map(|it| it.0.to_string())
+                .map(|peer| peer.address.to_string())
                 .unwrap_or_default(),
-            is_active: current.get(id).is_some_and(|it| it.1),
+            is_active: current.get(id).is_some_and(|peer| peer.is_active),
+            lacks_gossip: current.get(id).is_some_and(|peer| !peer.gossips),
         });
         // The group's id is random, and the gateway's clients never see it.
         let seed = Sha256::new()

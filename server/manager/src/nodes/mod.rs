@@ -7,6 +7,7 @@ mod address_change;
 mod candidates;
 mod certificates;
 mod document_cache;
+mod downloads;
 mod duplicate_id;
 mod enroll;
 mod goodbye;
@@ -17,6 +18,7 @@ mod limited_clients;
 mod limiter_peers;
 mod live_statistics;
 mod missing_fleets;
+mod node_relay;
 mod operations;
 mod orders;
 mod profiles;
@@ -38,14 +40,12 @@ mod statistics;
 mod trials;
 
 use std::{
-    pin::Pin,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use anyhow::Context;
-use bytes::Bytes;
-use futures::Stream;
+use futures::{StreamExt, stream::BoxStream};
 use krakend_domain::ClusterState;
 use krakend_proto::{
     node as wire,
@@ -61,11 +61,12 @@ use crate::{
     epoch::NewestAppliedOrder, provision::Provisioner, rate_limit::RateLimiter,
     settings::ManagerConfig, trust::CredentialStore, watch::TopicWatch,
 };
-use certificates::NodeAuthError;
+use certificates::NodeCaller;
 
 pub use access_reports::{access_command, expire_confirmations};
 pub use access_status::{AccessQuery, handle_relayed_query as handle_access_query, query_access};
 pub use candidates::{check_with_krakend, handle_relayed_check as handle_candidate_check};
+pub use node_relay::install_relay_handler;
 pub use orders::{PrepareError, prepare, unenforced_features};
 pub use rejections::RejectionReporter;
 pub use request_search::{
@@ -78,7 +79,6 @@ pub use session_registry::{DuplicateNodeId, SessionRegistry};
 pub use trials::{Trial, handle_relayed_trial, run_trial};
 
 const MAX_MESSAGE_BYTES: usize = 4 << 20;
-const CHUNK_BYTES: usize = 256 << 10;
 const MAX_DOCUMENT_BYTES: usize = 64 << 20;
 /// The HTTP/2 keepalive interval and timeout. A connection to a dead peer closes after twice this time.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(60);
@@ -138,7 +138,7 @@ fn heartbeat(context: &NodeServiceContext) -> wire::Heartbeat {
     wire::Heartbeat {
         ready: true,
         sent_ms: 0,
-        feature_level: context.group.stale().state.meta().feature_level,
+        feature_level: context.group.inspect(|state| state.meta().feature_level),
         ..wire::Heartbeat::default()
     }
 }
@@ -162,12 +162,11 @@ struct NodeGrpcService {
     context: Arc<NodeServiceContext>,
 }
 
-type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
-
 #[tonic::async_trait]
 impl NodeService for NodeGrpcService {
-    type SessionStream = ResponseStream<wire::ManagerMessage>;
-    type DownloadStream = ResponseStream<wire::DocumentChunk>;
+    type SessionStream = BoxStream<'static, Result<wire::ManagerMessage, Status>>;
+    type RelayedSessionStream = node_relay::FrameStream;
+    type DownloadStream = downloads::ChunkStream;
 
     async fn enroll(
         &self,
@@ -211,26 +210,28 @@ impl NodeService for NodeGrpcService {
         &self,
         request: Request<Streaming<wire::NodeMessage>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        let identity = match certificates::authenticated_node(&self.context, &request) {
-            Ok(identity) => identity,
-            Err(NodeAuthError::Status(status)) => return Err(status),
-            Err(NodeAuthError::Rejected(rejection)) => {
-                tracing::warn!(peer = ?request.remote_addr(), "refused a node: {}", rejection.message);
-                let message = Some(wire::manager_message::Message::Refused(rejection));
-                let last = futures::stream::iter([Ok(wire::ManagerMessage { message })]);
-                return Ok(Response::new(Box::pin(last)));
-            }
-        };
-        let messages = request.into_inner();
-        let stream = session::run(self.context.clone(), identity, messages);
-        Ok(Response::new(Box::pin(stream)))
+        let caller = NodeCaller::of(&request)?;
+        session::open(self.context.clone(), &caller, request.into_inner().boxed())
+            .map(Response::new)
+    }
+
+    async fn relayed_session(
+        &self,
+        request: Request<Streaming<wire::Frame>>,
+    ) -> Result<Response<Self::RelayedSessionStream>, Status> {
+        let caller = NodeCaller::of(&request)?;
+        let frames = request.into_inner().boxed();
+        node_relay::session(&self.context, caller, frames)
+            .await
+            .map(Response::new)
     }
 
     async fn renew(
         &self,
         request: Request<wire::RenewRequest>,
     ) -> Result<Response<wire::RenewResponse>, Status> {
-        let identity = certificates::authenticated_node_allow_expired(&self.context, &request)?;
+        let caller = NodeCaller::of(&request)?;
+        let identity = certificates::authenticated_node_allow_expired(&self.context, &caller)?;
         certificates::renew(&self.context, &identity, request.get_ref())
             .await
             .map(Response::new)
@@ -240,55 +241,14 @@ impl NodeService for NodeGrpcService {
         &self,
         request: Request<wire::DownloadRequest>,
     ) -> Result<Response<Self::DownloadStream>, Status> {
-        let identity = certificates::authenticated_node(&self.context, &request)?;
-        let node_id = identity.node_id;
-        let digest = krakend_proto::digest_from("digest", &request.get_ref().digest)
-            .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        if let Some(body) = candidates::download(&self.context, node_id, &digest) {
-            return Ok(Response::new(chunk_stream(body)));
-        }
-        // A node without a seat has no record.
-        let fleet = self
-            .context
-            .group
-            .inspect(|state| state.node(node_id).map(|node| node.fleet.clone()));
-        let fleet = fleet.unwrap_or(identity.fleet);
-        // A local read suffices: the node already has the document that references the file, so this manager has the file too.
-        if let Some(file) =
-            (self.context.group).inspect(|state| state.file(&fleet, &digest).cloned())
+        let caller = NodeCaller::of(&request)?;
+        let identity = certificates::authenticated_node(&self.context, &caller)?;
+        if let Some(chunks) = node_relay::download(&self.context, &caller, request.get_ref()).await
         {
-            let file = self
-                .context
-                .sessions
-                .rollouts
-                .documents
-                .file(digest, &file)
-                .await;
-            let file =
-                file.map_err(|error| Status::data_loss(format!("file {digest}: {error}")))?;
-            return Ok(Response::new(chunk_stream(file.body)));
+            return Ok(Response::new(chunks));
         }
-        let version = find_in_state(&self.context, LOOKUP_TIMEOUT, |state| {
-            state.version_by_digest(&fleet, &digest).cloned()
-        });
-        let version = version
-            .await?
-            .ok_or_else(|| Status::not_found(format!("fleet {fleet} has no version {digest}")))?;
-        if !version.has_document() {
-            let text = format!("the document of version {} was dropped", version.number);
-            return Err(Status::not_found(text));
-        }
-        let document = self.context.sessions.rollouts.documents.get(&version).await;
-        let document = document
-            .map_err(|error| Status::data_loss(format!("version {}: {error}", version.number)))?;
-        Ok(Response::new(chunk_stream(document.body)))
+        downloads::download(&self.context, &identity, request.get_ref())
+            .await
+            .map(Response::new)
     }
-}
-
-fn chunk_stream(body: Bytes) -> ResponseStream<wire::DocumentChunk> {
-    let chunks = (0..body.len()).step_by(CHUNK_BYTES).map(move |offset| {
-        let data = body.slice(offset..body.len().min(offset + CHUNK_BYTES));
-        Ok(wire::DocumentChunk { data })
-    });
-    Box::pin(futures::stream::iter(chunks))
 }

@@ -74,6 +74,13 @@ pub fn stale_names(heartbeat: &Heartbeat) -> Vec<StaleName> {
     names.collect()
 }
 
+pub fn accept_error(heartbeat: &Heartbeat) -> Option<String> {
+    if heartbeat.accept_error.is_empty() {
+        return None;
+    }
+    Some(sanitize(&heartbeat.accept_error, MAX_VALUE_CHARS))
+}
+
 /// Proposes the profile unless it is stored. Called with each heartbeat, because the feature level may be raised meanwhile.
 pub async fn record(context: &NodeServiceContext, node_id: NodeId, profile: &NodeProfile) {
     let is_due = context.group.inspect(|state| {

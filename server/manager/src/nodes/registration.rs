@@ -42,12 +42,15 @@ pub fn registered_node(state: &ClusterState, node_id: NodeId) -> Option<&NodeRec
 }
 
 pub fn expect_registered(context: &NodeServiceContext, node_id: NodeId) -> Result<(), Status> {
-    match registered_node(&context.group.stale().state, node_id) {
-        Some(_) => Ok(()),
-        None => Err(Status::aborted(
-            "this node was removed: it must register again",
-        )),
+    if context
+        .group
+        .inspect(|state| registered_node(state, node_id).is_some())
+    {
+        return Ok(());
     }
+    Err(Status::aborted(
+        "this node was removed: it must register again",
+    ))
 }
 
 /// Registers the node as the leader of `term`, and never forwards the proposal to another manager. After a pause, a manager may

@@ -6,20 +6,21 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures::TryStreamExt;
 use krakend_domain::{NodeId, WatchTopic};
 use krakend_proto::{
     node as wire,
     node::{manager_message::Message as OutgoingMessage, node_message::Message as IncomingMessage},
 };
 use parking_lot::Mutex;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use super::{
     NodeServiceContext, access_reports,
     certificates::{AuthenticatedNode, trust_message},
     enroll::manager_addresses,
     serving::ServingVersionSender,
-    session::{HEARTBEAT_INTERVAL, SessionSender, send_message},
+    session::{HEARTBEAT_INTERVAL, NodeMessages, SessionSender, send_message},
 };
 use crate::clock;
 
@@ -109,7 +110,7 @@ pub(super) async fn wait_for_seat(
     context: &NodeServiceContext,
     identity: &AuthenticatedNode,
     offer: &mut ServingVersionSender,
-    messages: &mut Streaming<wire::NodeMessage>,
+    messages: &mut NodeMessages,
     out: &SessionSender,
 ) -> Result<SeatWaitOutcome, Status> {
     let node_id = identity.node_id;
@@ -124,8 +125,7 @@ pub(super) async fn wait_for_seat(
     };
     let mut nodes = context.watch.receiver(WatchTopic::Nodes);
     let mut license = context.watch.receiver(WatchTopic::License);
-    let mut versions = context.watch.receiver(WatchTopic::Versions);
-    let mut access = context.watch.receiver(WatchTopic::Access);
+    let mut orders = context.watch.fleet_orders(&identity.fleet);
     let mut leader = context.group.leadership();
     // Heartbeats keep the node from timing out. They also trigger a recheck, because a reserved seat expires without any state
     // change.
@@ -144,8 +144,7 @@ pub(super) async fn wait_for_seat(
         offer.update_waiter(context, out).await?;
         tokio::select! {
             _ = leader.changed() => {}
-            _ = versions.changed() => {}
-            _ = access.changed() => {}
+            _ = orders.changed() => {}
             _ = nodes.changed() => {}
             _ = license.changed() => {}
             // Like any node, a waiting node needs the current CAs and a current certificate to follow a rollback.
@@ -161,7 +160,7 @@ pub(super) async fn wait_for_seat(
             }
             () = &mut timeout => return Ok(SeatWaitOutcome::Proceed),
             () = context.stop.cancelled() => return Err(Status::unavailable("this manager is stopping")),
-            message = messages.message() => {
+            message = messages.try_next() => {
                 match message?.ok_or_else(|| Status::cancelled("the node hung up"))?.message {
                     Some(IncomingMessage::CertificateKept(_)) => return Ok(SeatWaitOutcome::Reconnect),
                     Some(IncomingMessage::Acknowledgement(it)) if !it.refusal.is_empty() => offer.record_refusal(),

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures::Stream;
+use futures::{StreamExt, TryStreamExt, stream::BoxStream};
 use krakend_domain::{
     NodeCapability, NodeCertificateInfo, NodeId, NodeLabels, NodeProfile, WatchTopic,
 };
@@ -18,13 +18,14 @@ use krakend_proto::{
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use super::{
     NodeServiceContext,
     access_sender::AccessSender,
     certificates::{
-        AuthenticatedNode, is_renewal_due, record as record_certificate, trust_message,
+        AuthenticatedNode, NodeAuthError, NodeCaller, authenticated_node, is_renewal_due,
+        record as record_certificate, trust_message,
     },
     duplicate_id,
     enroll::{gossip_keys, manager_addresses},
@@ -59,12 +60,24 @@ const SEND_QUEUE_CAPACITY: usize = 64;
 
 pub(super) type SessionSender = mpsc::Sender<Result<wire::ManagerMessage, Status>>;
 
-/// Runs the manager's side of a session and returns the stream of outgoing messages. The stream ends when the node disconnects.
-pub fn run(
+/// The messages that a node sends, directly or through a follower.
+pub(super) type NodeMessages = BoxStream<'static, Result<wire::NodeMessage, Status>>;
+
+/// Authenticates the caller, starts its session, and returns the outgoing messages. They end when the node disconnects.
+pub fn open(
     context: Arc<NodeServiceContext>,
-    identity: AuthenticatedNode,
-    messages: Streaming<wire::NodeMessage>,
-) -> impl Stream<Item = Result<wire::ManagerMessage, Status>> {
+    caller: &NodeCaller,
+    messages: NodeMessages,
+) -> Result<BoxStream<'static, Result<wire::ManagerMessage, Status>>, Status> {
+    let identity = match authenticated_node(&context, caller) {
+        Ok(identity) => identity,
+        Err(NodeAuthError::Status(status)) => return Err(status),
+        Err(NodeAuthError::Rejected(rejection)) => {
+            tracing::warn!(peer = ?caller.peer, "refused a node: {}", rejection.message);
+            let refusal = message(OutgoingMessage::Refused(rejection));
+            return Ok(futures::stream::iter([Ok(refusal)]).boxed());
+        }
+    };
     let (out, receiver) = mpsc::channel(SEND_QUEUE_CAPACITY);
     tokio::spawn(async move {
         let node_id = identity.node_id;
@@ -76,7 +89,7 @@ pub fn run(
             let _ = out.send(Err(status)).await;
         }
     });
-    ReceiverStream::new(receiver)
+    Ok(ReceiverStream::new(receiver).boxed())
 }
 
 pub(super) async fn send_message(
@@ -89,9 +102,9 @@ pub(super) async fn send_message(
 }
 
 async fn run_session(
-    context: &NodeServiceContext,
+    context: &Arc<NodeServiceContext>,
     identity: AuthenticatedNode,
-    mut messages: Streaming<wire::NodeMessage>,
+    mut messages: NodeMessages,
     out: &SessionSender,
 ) -> Result<(), Status> {
     let leadership = *context.group.leadership().borrow();
@@ -153,12 +166,15 @@ async fn run_session(
     };
     let (guard, requests) = context.sessions.register(node_id, info, cancel.clone());
     guard.set_node_clock(hello.sent_ms);
+    guard.set_relay(identity.relayed_by.clone());
     let labels = labels::from_hello(&hello);
     let welcome = wire::Welcome {
         manager_id: context.group.identity().manager_id.to_string(),
         term: leadership.term,
         epoch,
         managers: manager_addresses(context),
+        relayed_by: identity.relayed_by.unwrap_or_default(),
+        leader: context.settings.manager_node().node_address,
     };
     send_message(out, OutgoingMessage::Welcome(welcome)).await?;
     record_certificate(context, node_id, identity.certificate).await?;
@@ -216,9 +232,9 @@ struct SessionNode {
 
 /// The session's main loop after the welcome: sends orders as they change, and handles the node's messages.
 async fn message_loop(
-    context: &NodeServiceContext,
+    context: &Arc<NodeServiceContext>,
     node: SessionNode,
-    mut messages: Streaming<wire::NodeMessage>,
+    mut messages: NodeMessages,
     out: &SessionSender,
     guard: &SessionGuard<'_>,
     mut requests: NodeRequestQueue,
@@ -231,12 +247,10 @@ async fn message_loop(
         mut profile,
         mut access,
     } = node;
-    // With thousands of nodes, waking every session for every log entry is too costly. Other inputs of an order, above all the
-    // node's fleet, are checked at the next heartbeat.
-    let mut fleets = context.watch.receiver(WatchTopic::Fleets);
-    let mut versions = context.watch.receiver(WatchTopic::Versions);
+    // With thousands of nodes, waking every session for every log entry is too costly. Other inputs of an order are checked at
+    // the next heartbeat.
+    let mut orders = context.watch.fleet_orders(access.fleet());
     let mut license = context.watch.receiver(WatchTopic::License);
-    let mut access_changes = context.watch.receiver(WatchTopic::Access);
     let mut limiter_peers = LimiterPeerSender::default();
     let mut removed_endpoints = RemovedEndpointsSender::default();
     let mut drains = context.watch.drains();
@@ -247,7 +261,7 @@ async fn message_loop(
     let mut trust_sent_at: Option<Instant> = None;
     let mut sent_keyring_revision = 0;
     let mut sent_drain = None;
-    let mut statistics = StatisticsReceiver::new(node_id);
+    let mut statistics = StatisticsReceiver::new(context.clone(), node_id);
     loop {
         if !leader.borrow_and_update().is_me {
             return send_message(out, redirect(context)).await;
@@ -270,7 +284,7 @@ async fn message_loop(
         if let Some(lease) = leases.next(context, guard.node_clock_ms()).await? {
             send_message(out, OutgoingMessage::Lease(lease)).await?;
         }
-        if sent_keyring_revision != context.group.stale().state.keyring().revision {
+        if sent_keyring_revision != context.group.inspect(|state| state.keyring().revision) {
             let keys = gossip_keys(context);
             sent_keyring_revision = keys.revision;
             send_message(out, OutgoingMessage::GossipKeys(keys)).await?;
@@ -319,11 +333,9 @@ async fn message_loop(
         }
         tokio::select! {
             _ = leader.changed() => {}
-            _ = fleets.changed() => {}
-            _ = versions.changed() => {}
+            _ = orders.changed() => {}
             _ = license.changed() => {}
             _ = drains.changed() => {}
-            _ = access_changes.changed() => {}
             _ = ring.changed() => ring.mark_changed(),
             request = requests.next() => send_message(out, OutgoingMessage::Question(request)).await?,
             _ = heartbeat.tick() => {
@@ -332,11 +344,9 @@ async fn message_loop(
                 profiles::record(context, node_id, &profile).await;
                 let beat = super::heartbeat(context);
                 send_message(out, OutgoingMessage::Heartbeat(beat)).await?;
-                if let Some(ack) = statistics.retry_pending(context).await? {
-                    send_message(out, ack).await?;
-                }
             }
-            incoming = messages.message() => {
+            ack = statistics.committed() => send_message(out, ack?).await?,
+            incoming = messages.try_next() => {
                 let Some(incoming) = incoming? else { return Ok(()) };
                 let Some(incoming) = incoming.message else { continue };
                 if let IncomingMessage::CertificateKept(stored) = &incoming {
@@ -355,13 +365,12 @@ async fn message_loop(
                 }
                 if let IncomingMessage::Statistics(batch) = incoming {
                     guard.record_activity(None);
-                    if let Some(ack) = statistics.submit(context, batch).await? {
-                        send_message(out, ack).await?;
-                    }
+                    statistics.submit(batch)?;
                     continue;
                 }
                 if let IncomingMessage::Goodbye(goodbye) = incoming {
                     context.group.inspect(|state| context.sessions.access.forget_stopped(state, node_id));
+                    statistics.finish().await;
                     goodbye::archive_samples(context, node_id, &goodbye.request_samples);
                     goodbye::leave(context, node_id, leases.until_ms(), goodbye.for_good).await?;
                     return send_message(out, OutgoingMessage::Farewell(wire::Farewell {})).await;
@@ -395,8 +404,8 @@ pub(super) fn redirect(context: &NodeServiceContext) -> OutgoingMessage {
     })
 }
 
-async fn receive_hello(messages: &mut Streaming<wire::NodeMessage>) -> Result<wire::Hello, Status> {
-    let first = tokio::time::timeout(HELLO_TIMEOUT, messages.message())
+async fn receive_hello(messages: &mut NodeMessages) -> Result<wire::Hello, Status> {
+    let first = tokio::time::timeout(HELLO_TIMEOUT, messages.try_next())
         .await
         .map_err(|_| Status::deadline_exceeded("no Hello came"))??;
     match first.and_then(|first| first.message) {

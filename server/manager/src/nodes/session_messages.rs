@@ -7,7 +7,7 @@ use krakend_redact::without_secrets;
 use tonic::Status;
 
 use super::{
-    NodeServiceContext, access_reports, operations, session::MAX_REFUSAL_CHARS,
+    NodeServiceContext, access_reports, operations, profiles, session::MAX_REFUSAL_CHARS,
     session_registry::SessionGuard,
 };
 use crate::propose::propose;
@@ -24,7 +24,10 @@ pub(super) async fn handle_message(
         IncomingMessage::Heartbeat(heartbeat) => {
             guard.record_activity(Some(heartbeat.ready));
             guard.set_node_clock(heartbeat.sent_ms);
-            guard.set_stale_names(super::profiles::stale_names(&heartbeat));
+            guard.set_faults(
+                profiles::stale_names(&heartbeat),
+                profiles::accept_error(&heartbeat),
+            );
             Ok(())
         }
         IncomingMessage::Acknowledgement(acknowledgement) => {

@@ -7,8 +7,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use krakend_domain::NodeCapability;
-use krakend_domain::NodeId;
+use krakend_domain::{
+    ClusterState, NodeCapability, NodeId, NodeObservation, NodeRecord, SessionObservation,
+};
 use krakend_gateway::StaleName;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
@@ -153,6 +154,7 @@ struct SessionEntry {
     cancel: CancellationToken,
     node_clock_ms: u64,
     stale_names: Vec<StaleName>,
+    observation: SessionObservation,
     request_sender: mpsc::Sender<QueuedNodeRequest>,
 }
 
@@ -264,6 +266,7 @@ impl SessionRegistry {
             cancel,
             node_clock_ms: 0,
             stale_names: Vec::new(),
+            observation: SessionObservation::default(),
             request_sender,
         };
         live.insert(node_id, entry);
@@ -304,6 +307,19 @@ impl SessionRegistry {
             .map(|entry| entry.info)
     }
 
+    /// What this leader knows of a node, for its conditions.
+    pub fn observe(&self, state: &ClusterState, node: &NodeRecord) -> NodeObservation {
+        let access_revision = self.access.confirmed_revision(state, node.id, &node.fleet);
+        let live = self.live.lock();
+        let entry = live
+            .get(&node.id)
+            .filter(|entry| entry.last_message_at.elapsed() < SILENCE_TIMEOUT);
+        NodeObservation {
+            session: entry.map(|entry| entry.observation.clone()),
+            access_revision,
+        }
+    }
+
     /// The nodes that use a backend's last known addresses, with those names.
     pub fn stale_names(&self) -> Vec<(NodeId, Vec<StaleName>)> {
         let live = self.live.lock();
@@ -317,21 +333,30 @@ impl SessionRegistry {
 }
 
 impl SessionGuard<'_> {
-    pub fn set_stale_names(&self, names: Vec<StaleName>) {
+    /// Changes this session's entry, unless a newer session has replaced it.
+    fn update(&self, change: impl FnOnce(&mut SessionEntry)) {
         if let Some(entry) = self.sessions.live.lock().get_mut(&self.node_id)
             && entry.number == self.number
         {
-            entry.stale_names = names;
+            change(entry);
         }
+    }
+
+    pub fn set_relay(&self, relayed_by: Option<String>) {
+        self.update(|entry| entry.observation.relayed_by = relayed_by);
+    }
+
+    /// Stores the faults that a heartbeat reports.
+    pub fn set_faults(&self, stale_names: Vec<StaleName>, accept_error: Option<String>) {
+        self.update(|entry| {
+            entry.stale_names = stale_names;
+            entry.observation.accept_error = accept_error;
+        });
     }
 
     /// Stores the node's latest boot clock reading. Each lease echoes it, so that the node can deduct the time elapsed since.
     pub fn set_node_clock(&self, boot_ms: u64) {
-        if let Some(entry) = self.sessions.live.lock().get_mut(&self.node_id)
-            && entry.number == self.number
-        {
-            entry.node_clock_ms = boot_ms;
-        }
+        self.update(|entry| entry.node_clock_ms = boot_ms);
     }
 
     pub fn node_clock_ms(&self) -> u64 {
@@ -342,14 +367,10 @@ impl SessionGuard<'_> {
 
     /// Records that a message arrived from the node, and its readiness if given.
     pub fn record_activity(&self, ready: Option<bool>) {
-        if let Some(entry) = self.sessions.live.lock().get_mut(&self.node_id)
-            && entry.number == self.number
-        {
+        self.update(|entry| {
             entry.last_message_at = Instant::now();
-            if let Some(ready) = ready {
-                entry.info.ready = ready;
-            }
-        }
+            entry.info.ready = ready.unwrap_or(entry.info.ready);
+        });
     }
 }
 

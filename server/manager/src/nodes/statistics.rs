@@ -1,5 +1,7 @@
 //! Commits the statistics that a node reports to the replicated state.
 
+use std::{sync::Arc, time::Duration};
+
 use krakend_domain::{
     BUDGET_LEVEL, Command, CommandOutput, CompactSample, LiveSample, NodeId, ReportedSample,
     SampleStreamId,
@@ -9,6 +11,7 @@ use krakend_proto::{
     uuid_from,
 };
 use krakend_raft::ProposeError;
+use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
 use super::NodeServiceContext;
@@ -16,52 +19,73 @@ use crate::{clock, propose::propose};
 
 const MAX_SAMPLES: usize = 256;
 
-/// Receives the statistics of one session. While the group is read-only they are not acknowledged, so the node retains them. The
-/// session stays open, because the lease depends on it.
+/// How long the final batch may delay a goodbye.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
+const READ_ONLY_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Receives the statistics of one session. They are committed in a task of their own, because they yield to every other proposal
+/// and must delay no order and no heartbeat.
 pub(super) struct StatisticsReceiver {
+    context: Arc<NodeServiceContext>,
     node_id: NodeId,
-    /// The batch that is not committed yet. There is at most one, because a node waits for the acknowledgement before it sends
-    /// the next.
-    pending: Option<wire::StatisticsBatch>,
+    /// There is at most one, because a node waits for the acknowledgement before it sends the next batch.
+    in_flight: Option<AbortOnDropHandle<Result<OutgoingMessage, Status>>>,
 }
 
 impl StatisticsReceiver {
-    pub(super) fn new(node_id: NodeId) -> Self {
+    pub(super) fn new(context: Arc<NodeServiceContext>, node_id: NodeId) -> Self {
         Self {
+            context,
             node_id,
-            pending: None,
+            in_flight: None,
         }
     }
 
-    /// Proposes a batch and returns its acknowledgement, or `None` while the group is read-only.
-    pub(super) async fn submit(
-        &mut self,
-        context: &NodeServiceContext,
-        batch: wire::StatisticsBatch,
-    ) -> Result<Option<OutgoingMessage>, Status> {
-        match record(context, self.node_id, &batch).await? {
-            None => {
-                self.pending = Some(batch);
-                Ok(None)
-            }
-            Some(through_seq) => Ok(Some(OutgoingMessage::StatisticsAcknowledged(
-                wire::StatisticsAcknowledged {
-                    stream: batch.stream,
-                    through_seq,
-                },
-            ))),
+    pub(super) fn submit(&mut self, batch: wire::StatisticsBatch) -> Result<(), Status> {
+        if self.in_flight.is_some() {
+            return Err(Status::invalid_argument(
+                "the previous statistics are not acknowledged yet",
+            ));
         }
+        let task = tokio::spawn(commit(self.context.clone(), self.node_id, batch));
+        self.in_flight = Some(AbortOnDropHandle::new(task));
+        Ok(())
     }
 
-    /// Submits the pending batch again, if there is one.
-    pub(super) async fn retry_pending(
-        &mut self,
-        context: &NodeServiceContext,
-    ) -> Result<Option<OutgoingMessage>, Status> {
-        match self.pending.take() {
-            Some(batch) => self.submit(context, batch).await,
-            None => Ok(None),
+    /// Returns the acknowledgement of the submitted batch, and never if there is none. It is safe to cancel.
+    pub(super) async fn committed(&mut self) -> Result<OutgoingMessage, Status> {
+        let Some(task) = &mut self.in_flight else {
+            return std::future::pending().await;
+        };
+        let result = task.await;
+        self.in_flight = None;
+        result.map_err(|error| Status::internal(error.to_string()))?
+    }
+
+    /// Waits briefly for the submitted batch. If it fails, the node sends it again after its next start.
+    pub(super) async fn finish(&mut self) {
+        if let Some(task) = self.in_flight.take() {
+            let _ = tokio::time::timeout(FINISH_TIMEOUT, task).await;
         }
+    }
+}
+
+/// While the group is read-only the batch is not acknowledged, so the node retains it. The session stays open, because the lease
+/// depends on it.
+async fn commit(
+    context: Arc<NodeServiceContext>,
+    node_id: NodeId,
+    batch: wire::StatisticsBatch,
+) -> Result<OutgoingMessage, Status> {
+    loop {
+        if let Some(through_seq) = record(&context, node_id, &batch).await? {
+            let acknowledged = wire::StatisticsAcknowledged {
+                stream: batch.stream,
+                through_seq,
+            };
+            return Ok(OutgoingMessage::StatisticsAcknowledged(acknowledged));
+        }
+        tokio::time::sleep(READ_ONLY_RETRY_INTERVAL).await;
     }
 }
 

@@ -167,11 +167,24 @@ impl LeaderlessReporter {
         }
     }
 
-    /// Of the managers that gossip connects, the one with the lowest id reports. None does while gossip knows a live leader, which
-    /// reports this manager as unreachable.
+    /// A leader that has lost its quorum reports that itself, because followers that still receive its heartbeats, or see it in
+    /// gossip, take the group to be sound. Without a live leader, the lowest id among the managers that gossip connects reports.
     fn is_responsible(&self, view: &StateView) -> bool {
         let ControlLoopContext { group, gossip, .. } = &*self.control;
-        let (me, members) = (group.identity().manager_id, group.status().members);
+        if left_out_reason(group, gossip, view).is_some() && !self.is_newest_leader(view) {
+            return false;
+        }
+        let me = group.identity().manager_id;
+        let is_named_leader = gossip
+            .hint()
+            .borrow()
+            .leader
+            .as_ref()
+            .is_some_and(|leader| leader.id == me);
+        if is_named_leader || group.leadership().borrow().is_me {
+            return true;
+        }
+        let members = group.status().members;
         let is_earlier_peer = |it: &krakend_gossip::GossipMember| {
             it.role == MemberRole::Manager
                 && it.state == MemberState::Alive
@@ -180,8 +193,14 @@ impl LeaderlessReporter {
                     .iter()
                     .any(|member| member.id == it.id && member.voter)
         };
-        left_out_reason(group, gossip, view).is_none()
-            && !gossip.members().iter().any(is_earlier_peer)
+        !gossip.members().iter().any(is_earlier_peer)
+    }
+
+    /// Whether this manager was elected after the leader that gossip names.
+    fn is_newest_leader(&self, view: &StateView) -> bool {
+        let hint = self.control.gossip.hint();
+        let named_term = hint.borrow().leader.as_ref().map(|leader| leader.term);
+        self.control.group.leadership().borrow().is_me && named_term < Some(view.term)
     }
 
     fn observation(&self, report: &LeaderlessReport) -> IncidentObservation {

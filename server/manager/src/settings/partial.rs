@@ -114,6 +114,9 @@ pub struct PartialSettings {
     /// Seconds after which an unreachable node is marked down and its seat is freed [default: 60]
     #[arg(long, value_name = "SECONDS")]
     pub grace_s: Option<u64>,
+    /// Seconds for which nodes stay in DNS after most of their fleet fell silent together; 0 removes them when they are down [default: 3600]
+    #[arg(long, value_name = "SECONDS")]
+    pub cut_off_hold_s: Option<u64>,
     /// Seconds after which a node that is down is removed [default: 259200, three days]
     #[arg(long, value_name = "SECONDS")]
     pub reap_s: Option<u64>,
@@ -233,6 +236,7 @@ impl PartialSettings {
             trusted_proxies: self.trusted_proxies.or(other.trusted_proxies),
             timers: self.timers.or(other.timers),
             grace_s: self.grace_s.or(other.grace_s),
+            cut_off_hold_s: self.cut_off_hold_s.or(other.cut_off_hold_s),
             reap_s: self.reap_s.or(other.reap_s),
             lease_s: self.lease_s.or(other.lease_s),
             certificate_life_s: self.certificate_life_s.or(other.certificate_life_s),

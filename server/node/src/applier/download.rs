@@ -11,7 +11,8 @@ use crate::orders::DesiredVersion;
 
 /// The size of the largest document that a manager accepts.
 const MAX_DOCUMENT_BYTES: u64 = 16 << 20;
-const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(30);
+/// A download may take as long as its link needs, but fails once nothing has arrived for this long.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A download failed or did not pass verification. The received data is discarded.
 #[derive(Debug, thiserror::Error)]
@@ -22,45 +23,54 @@ pub enum DownloadError {
     TooLong,
     #[error("the document's SHA-256 does not match the order")]
     Digest,
-    #[error("the download took longer than {DOWNLOAD_TIMEOUT:?}")]
+    #[error("the download made no progress for {PROGRESS_TIMEOUT:?}")]
     Timeout,
+    #[error("the document cannot be decompressed: {0}")]
+    Decompression(std::io::Error),
     #[error(transparent)]
     Disk(#[from] crate::disk::DiskError),
 }
 
 /// Downloads the version's document and verifies its digest.
 pub async fn document(
-    manager: NodeServiceClient<Channel>,
-    version: &DesiredVersion,
-) -> Result<Vec<u8>, DownloadError> {
-    tokio::time::timeout(DOWNLOAD_TIMEOUT, fetch(manager, version))
-        .await
-        .unwrap_or(Err(DownloadError::Timeout))
-}
-
-async fn fetch(
     mut manager: NodeServiceClient<Channel>,
     version: &DesiredVersion,
 ) -> Result<Vec<u8>, DownloadError> {
-    let manager_error = |status: tonic::Status| DownloadError::Manager(status.message().to_owned());
     let request = DownloadRequest {
         digest: version.digest.0.to_vec().into(),
+        accepts_zstd: true,
     };
-    let mut chunks = manager
-        .download(request)
-        .await
-        .map_err(manager_error)?
-        .into_inner();
+    let max_bytes = version.size_bytes.min(MAX_DOCUMENT_BYTES) as usize;
+    let mut chunks = with_timeout(manager.download(request)).await?.into_inner();
     let mut document = Vec::new();
-    while let Some(chunk) = chunks.message().await.map_err(manager_error)? {
-        if (document.len() + chunk.data.len()) as u64 > version.size_bytes.min(MAX_DOCUMENT_BYTES) {
+    // Managers of earlier releases do not compress.
+    let mut is_compressed = false;
+    while let Some(chunk) = with_timeout(chunks.message()).await? {
+        // Compression makes a short or random document a little longer.
+        if document.len() + chunk.data.len() > zstd::zstd_safe::compress_bound(max_bytes) {
             return Err(DownloadError::TooLong);
         }
         document.extend_from_slice(&chunk.data);
+        is_compressed = chunk.is_zstd;
+    }
+    if is_compressed {
+        document =
+            zstd::bulk::decompress(&document, max_bytes).map_err(DownloadError::Decompression)?;
+    }
+    if document.len() > max_bytes {
+        return Err(DownloadError::TooLong);
     }
     let actual_digest: [u8; 32] = Sha256::digest(&document).into();
     if actual_digest != version.body_sha256.0 {
         return Err(DownloadError::Digest);
     }
     Ok(document)
+}
+
+async fn with_timeout<T>(
+    step: impl Future<Output = Result<T, tonic::Status>>,
+) -> Result<T, DownloadError> {
+    let result = tokio::time::timeout(PROGRESS_TIMEOUT, step).await;
+    let result = result.map_err(|_| DownloadError::Timeout)?;
+    result.map_err(|status| DownloadError::Manager(status.message().to_owned()))
 }

@@ -1,10 +1,10 @@
-//! Joins the gateway's limiter to those of the fleet's other nodes, for as long as the node is a member of gossip.
+//! Joins the gateway's limiter to those of the fleet's other nodes, for as long as the node has a lease.
 
 mod driver;
 mod peers;
 
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -45,6 +45,8 @@ struct ServiceState {
     /// The node's id, while it shares the fleet's limits.
     node_id: Option<Uuid>,
     gossip: Option<GossipHandle>,
+    /// Whether the others count this node as a member, and so send it its buckets.
+    is_member: bool,
     is_listening: bool,
     is_leaving: bool,
     /// Since when the limiter has not reached all nodes that the leader does.
@@ -84,7 +86,22 @@ impl LimiterService {
         let mut state = self.state.lock();
         state.node_id = Some(gossip.identity().id);
         state.gossip = Some(gossip.clone());
+        state.is_member = true;
         self.listen(&mut state, settings, gossip.identity().addr);
+    }
+
+    /// The leader alone then says which nodes are alive. `local_ip` selects the address family.
+    pub fn join_without_gossip(
+        &self,
+        settings: &NodeSettings,
+        node_id: Uuid,
+        local_ip: Option<IpAddr>,
+    ) {
+        let mut state = self.state.lock();
+        state.node_id = Some(node_id);
+        state.is_member = true;
+        let ip = local_ip.unwrap_or(settings.gossip_listen.ip());
+        self.listen(&mut state, settings, SocketAddr::new(ip, 0));
     }
 
     /// If the socket cannot be opened, the node limits by itself, and reports that it is cut off.
@@ -106,7 +123,11 @@ impl LimiterService {
     }
 
     pub fn withdraw(&self) {
-        self.change(|it| (it.node_id, it.gossip) = (None, None));
+        self.change(|state| {
+            state.node_id = None;
+            state.gossip = None;
+            state.is_member = false;
+        });
     }
 
     pub fn set_keys(&self, keys: &GossipKeys) {
@@ -199,8 +220,7 @@ impl LimiterService {
             view.identity = state.peers.seed.map(|seed| (peers::member_id(own), seed));
             expected = state.peers.expected(own);
             let known = state.gossip.as_ref().map(GossipHandle::members);
-            // The others send a node its buckets only while it is a member of gossip.
-            let is_left_out = state.is_leaving || known.is_none();
+            let is_left_out = state.is_leaving || !state.is_member;
             let known = known.unwrap_or_default();
             state.peers.record_departures(&known);
             let members = state.peers.members(&known, is_left_out.then_some(own));

@@ -28,6 +28,9 @@ struct LimiterPeer {
     /// Whether gossip last saw the node stop in order. Gossip forgets that when this node restarts.
     #[serde(default)]
     has_left: bool,
+    /// What gossip knows of such a node is from an earlier run.
+    #[serde(default)]
+    lacks_gossip: bool,
 }
 
 pub fn member_id(node: Uuid) -> MemberId {
@@ -51,6 +54,7 @@ impl LimiterPeers {
                         address,
                         is_active,
                         has_left: false,
+                        lacks_gossip: peer.lacks_gossip,
                     },
                 ),
                 Err(_) => self.nodes.remove(&id),
@@ -64,7 +68,9 @@ impl LimiterPeers {
 
     pub fn record_departures(&mut self, gossip: &[GossipMember]) {
         for member in gossip {
-            if let Some(peer) = self.nodes.get_mut(&member.id) {
+            if let Some(peer) = self.nodes.get_mut(&member.id)
+                && !peer.lacks_gossip
+            {
                 peer.has_left = matches!(member.state, MemberState::Left | MemberState::Withdrawn);
             }
         }
@@ -88,7 +94,11 @@ impl LimiterPeers {
             .iter()
             .filter(|it| Some(*it.0) != left_out && !it.1.has_left);
         let members = listed.map(|(id, peer)| {
-            let known = gossip.get(id);
+            let known = if peer.lacks_gossip {
+                None
+            } else {
+                gossip.get(id)
+            };
             let is_alive = known.map_or(peer.is_active, |it| it.state.is_active());
             let ip = known.map_or(peer.address.ip(), |it| it.addr.ip());
             Member {
@@ -115,6 +125,7 @@ mod tests {
             node_id: Uuid::from_u128(id).as_bytes().to_vec().into(),
             address: address.into(),
             is_active: true,
+            lacks_gossip: false,
         };
         let mut peers = LimiterPeers::default();
         for changes in [

@@ -1,32 +1,30 @@
 //! The loop that enrols the node, connects it to the leader, and reconnects when a session ends.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
-use krakend_gossip::ClusterHint;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use uuid::Uuid;
 
+use super::gossip::Membership;
 use super::manager_session::ManagerSession;
 use super::{LogThrottle, SessionEndReason};
 use crate::access::NodeAccess;
 use crate::applier::OrderApplier;
-use crate::cluster::{GossipMembership, ManagerSelector, RetryBackoff};
-use crate::enroll::enroll;
-use crate::join_token;
+use crate::cluster::{ConnectionPlan, ManagerSelector, RetryBackoff, dial_first};
 use crate::lease::LeaseTracker;
 use crate::limiter::LimiterService;
 use crate::operations::NodeOperations;
 use crate::runtime::GatewayRuntime;
 use crate::settings::NodeSettings;
 use crate::statistics::SampleSpool;
-use crate::status::{ConnectionStatus as SessionStatus, StatusReporter};
+use crate::status::StatusReporter;
 use crate::store::{NodeEnrollment, NodeStore, REENROLL_ADVICE};
 use crate::trust::{
-    CertificateRenewalError, ClusterClock, ConnectError, ManagerConnection, connect, renew,
-    session_tls,
+    ClusterClock, ConnectError, ManagerConnection, connect, handshake, session_tls,
 };
 
 /// This message is quoted verbatim from the product's documentation of 2017.
@@ -76,6 +74,8 @@ pub struct LeaderConnector {
     pub log_throttle: Mutex<LogThrottle>,
     /// The group's time, against which the validity of a manager's certificate is checked.
     pub time: ClusterClock,
+    /// This machine's IP address on its last connection to a manager.
+    pub local_ip: Mutex<Option<IpAddr>>,
 }
 
 impl LeaderConnector {
@@ -86,34 +86,40 @@ impl LeaderConnector {
         };
         let mut selector = ManagerSelector::new(&self.settings.seeds, &enrollment.managers);
         let mut backoff = RetryBackoff::new(self.settings.retry_max);
-        let mut membership: Option<GossipMembership> = None;
+        let mut membership: Option<Membership> = None;
         let mut was_lost = false;
         while !self.is_past_leave_deadline() {
             if !self.lease.check() {
-                self.withdraw_from_gossip(membership.take()).await;
+                self.withdraw(membership.take()).await;
             } else if membership.is_none() && *self.phase.borrow() == NodePhase::Running {
-                membership = self.join_gossip(&enrollment, selector.managers()).await;
+                membership = self.join(&enrollment, selector.managers()).await;
             }
             // Reload the enrolment, because the certificate and the trusted CAs change at run time.
             if let Ok(Some(newest)) = self.store.update_enrollment(|_| {}) {
                 enrollment = newest;
             }
             let mut hint = self.hint(membership.as_ref()).borrow().clone();
-            if was_lost && membership.is_none() {
+            if was_lost && membership.is_none() && self.settings.gossip {
                 hint = self.query_hint(&enrollment, selector.managers()).await;
             }
-            let Some(address) = selector.next(&hint) else {
+            let Some(plan) = selector.next(&hint) else {
                 self.warn_throttled("no manager is known: set `seed`".into());
                 self.delay(backoff.next_delay(rand::random())).await;
                 continue;
             };
             let (is_member, managers) = (membership.is_some(), selector.managers().to_vec());
-            let session =
-                self.run_session(&enrollment, membership.as_ref(), &mut selector, &address);
+            let mut address = plan.first.clone();
+            let session = self.run_session(
+                &enrollment,
+                membership.as_ref(),
+                &mut selector,
+                &plan,
+                &mut address,
+            );
             let (end, joined) = tokio::select! {
                 end = session => (end, None),
                 () = self.wait_for_lease_expiry(is_member) => (SessionEndReason::LeaseExpired, None),
-                joined = self.retry_join_gossip(&enrollment, &managers), if !is_member => {
+                joined = self.retry_join(&enrollment, &managers), if !is_member => {
                     (SessionEndReason::LeaseGranted, Some(joined))
                 }
             };
@@ -163,77 +169,63 @@ impl LeaderConnector {
         }
     }
 
-    /// Handles another running node with the same id. If this data directory is known to be the copy, the machine enrols as a new
-    /// node with a join token. Otherwise it keeps its identity, and the leader keeps rejecting it.
-    async fn enroll_as_new_node(&self, enrollment: &NodeEnrollment, address: &str) {
-        // Two gossip members with the same id would keep evicting each other.
-        self.lease
-            .discard("another machine runs with this node's id");
-        if !self.store.is_copy() {
-            self.warn_throttled(format!(
-                "another machine runs with this node's id. If this data directory was copied, {REENROLL_ADVICE}"
-            ));
-            return;
-        }
-        let token = match join_token::find(&self.settings) {
-            Ok(token) => token,
-            Err(error) => {
-                self.warn_throttled(format!(
-                    "this data directory was copied from the machine of {}, which runs; to become a node of its own \
-                     this machine needs a join token: {error}",
-                    enrollment.node_id.to_prefixed_string()
-                ));
-                return;
-            }
-        };
-        match enroll(&self.store, &token, address, None).await {
-            Ok(fresh) => {
-                tracing::warn!(
-                    "this data directory was copied from the machine of {}, which runs: this one is {} from now on",
-                    enrollment.node_id.to_prefixed_string(),
-                    fresh.node_id.to_prefixed_string()
-                );
-                self.store.clear_copied_flag();
-                self.accept_identity(&fresh);
-            }
-            Err(error) => {
-                self.warn_throttled(format!("not enrolled as a node of its own: {error}"))
-            }
-        }
-    }
-
-    fn accept_identity(&self, enrollment: &NodeEnrollment) {
-        self.lease.new_enrollment(enrollment);
-        self.status.new_enrollment(enrollment);
-    }
-
+    /// Sets `address` to that of the manager that accepts the connection.
     async fn run_session(
         &self,
         enrollment: &NodeEnrollment,
-        membership: Option<&GossipMembership>,
+        membership: Option<&Membership>,
         selector: &mut ManagerSelector,
-        address: &str,
+        plan: &ConnectionPlan,
+        address: &mut String,
     ) -> SessionEndReason {
-        let connection = match self.connect(enrollment, address).await {
+        let connection = match self.connect_to_first(enrollment, plan, address).await {
             Ok(connection) => connection,
             Err(end) => return end,
         };
+        *self.local_ip.lock() = Some(connection.local_ip);
         let session = ManagerSession {
             node: self,
             enrollment: enrollment.clone(),
             membership,
             selector,
             address,
+            is_relayed: plan.is_relayed,
             connection,
         };
         session.run().await
     }
 
-    async fn connect(
+    async fn connect_to_first(
+        &self,
+        enrollment: &NodeEnrollment,
+        plan: &ConnectionPlan,
+        address: &mut String,
+    ) -> Result<ManagerConnection, SessionEndReason> {
+        let tls = self.tls(enrollment)?;
+        let dialed = dial_first(&self.settings.dialer, &plan.first, &plan.others).await;
+        let dialed = dialed.map_err(|error| SessionEndReason::Lost(error.to_string()))?;
+        *address = dialed.address;
+        let connection = handshake(dialed.stream, address, tls).await;
+        if let Err(ConnectError::OtherGroup { .. }) = &connection {
+            self.reenroll(enrollment, address).await;
+        }
+        connection.map_err(|error| SessionEndReason::Lost(error.to_string()))
+    }
+
+    /// Opens a connection besides the session's.
+    pub(super) async fn connect(
         &self,
         enrollment: &NodeEnrollment,
         address: &str,
     ) -> Result<ManagerConnection, SessionEndReason> {
+        let connection = connect(&self.settings.dialer, address, self.tls(enrollment)?).await;
+        connection.map_err(|error| SessionEndReason::Lost(error.to_string()))
+    }
+
+    fn tls(
+        &self,
+        enrollment: &NodeEnrollment,
+    ) -> Result<Arc<rustls::ClientConfig>, SessionEndReason> {
         let lost = |reason: String| SessionEndReason::Lost(reason);
         let key = self.store.private_key(&enrollment.key_file);
         let key = key.map_err(|error| lost(error.to_string()))?;
@@ -244,49 +236,7 @@ impl LeaderConnector {
             ))
         })?;
         let tls = session_tls(enrollment, &key, self.time.trusted());
-        let tls = tls.map_err(|error| lost(error.to_string()))?;
-        match connect(address, tls).await {
-            Ok(connection) => Ok(connection),
-            Err(error @ ConnectError::OtherGroup { .. }) => {
-                self.reenroll(enrollment, address).await;
-                Err(lost(error.to_string()))
-            }
-            Err(error) => Err(lost(error.to_string())),
-        }
-    }
-
-    /// Renews an expired certificate, which managers accept for this purpose only.
-    async fn renew_expired_certificate(&self, enrollment: &NodeEnrollment, address: &str) {
-        let connection = match self.connect(enrollment, address).await {
-            Ok(connection) => connection,
-            Err(_) => return,
-        };
-        match renew(&self.store, connection.client).await {
-            Ok(_) => tracing::info!("renewed the expired certificate"),
-            Err(CertificateRenewalError::Rejected(reason)) => {
-                self.warn_throttled(reason);
-                self.reenroll(enrollment, address).await;
-            }
-            Err(error) => self.warn_throttled(error.to_string()),
-        }
-    }
-
-    /// Tries to enrol again under the same node id, which can succeed once a new join token is provided.
-    async fn reenroll(&self, enrollment: &NodeEnrollment, address: &str) {
-        let Ok(token) = join_token::find(&self.settings) else {
-            return;
-        };
-        let enrolling = enroll(&self.store, &token, address, Some(enrollment.node_id));
-        match enrolling.await {
-            Ok(enrollment) => {
-                tracing::info!(
-                    "enrolled again as {}",
-                    enrollment.node_id.to_prefixed_string()
-                );
-                self.accept_identity(&enrollment);
-            }
-            Err(error) => tracing::debug!("not enrolled again: {error}"),
-        }
+        tls.map_err(|error| lost(error.to_string()))
     }
 
     async fn handle_session_end(
@@ -299,16 +249,23 @@ impl LeaderConnector {
         match end {
             SessionEndReason::Redirect { leader, managers } => {
                 selector.update_managers(&managers);
-                if !selector.on_redirect(&leader) {
+                if !selector.on_redirect(address, &leader) {
                     let jitter = rand::random_range(200..500);
                     self.delay(Duration::from_millis(jitter)).await;
                 }
+            }
+            SessionEndReason::LeaderReachable(leader) => {
+                tracing::info!(
+                    "the leader at {leader} is within reach: ending the relayed session"
+                );
+                selector.prefer(&leader);
             }
             SessionEndReason::NewLeader => {
                 tracing::info!("gossip names a newer leader than {address}")
             }
             SessionEndReason::Rejected { code, message } => {
                 self.report_rejection(&code, &message);
+                selector.on_rejection(address);
                 self.delay(backoff.next_delay(rand::random())).await;
             }
             SessionEndReason::Lost(reason) => {
@@ -318,7 +275,9 @@ impl LeaderConnector {
                 } else {
                     format!("the session with the manager at {address} has ended: {reason}")
                 });
-                self.delay(backoff.next_delay(rand::random())).await;
+                if !selector.on_failure(address) {
+                    self.delay(backoff.next_delay(rand::random())).await;
+                }
             }
             // Reconnect to the same leader at once. Until then, neither a session nor gossip shows it that this node is alive.
             SessionEndReason::LeaseGranted | SessionEndReason::Reconnect => {
@@ -346,53 +305,6 @@ impl LeaderConnector {
         }
     }
 
-    /// Returns the node's enrolment, enrolling first if necessary. Returns `None` if the node stops before that.
-    async fn enrollment(&self) -> Option<NodeEnrollment> {
-        let mut backoff = RetryBackoff::new(self.settings.retry_max);
-        let mut selector = ManagerSelector::new(&self.settings.seeds, &[]);
-        loop {
-            match self.store.identity() {
-                Ok(identity) => {
-                    if let Some(enrollment) = identity.enrolled {
-                        self.accept_identity(&enrollment);
-                        return Some(enrollment);
-                    }
-                }
-                Err(error) => self.warn_throttled(error.to_string()),
-            }
-            if *self.phase.borrow() != NodePhase::Running {
-                return None;
-            }
-            self.status
-                .update(|status| status.connection = SessionStatus::Enrolling);
-            match self.try_to_enroll(&mut selector).await {
-                Ok(enrollment) => tracing::info!(
-                    "enrolled as {} in fleet {}",
-                    enrollment.node_id.to_prefixed_string(),
-                    enrollment.fleet
-                ),
-                Err(reason) => {
-                    self.warn_throttled(reason);
-                    self.delay(backoff.next_delay(rand::random())).await;
-                }
-            }
-        }
-    }
-
-    async fn try_to_enroll(
-        &self,
-        selector: &mut ManagerSelector,
-    ) -> Result<NodeEnrollment, String> {
-        let token = join_token::find(&self.settings).map_err(|error| error.to_string())?;
-        selector.update_managers(token.managers());
-        let address = selector
-            .next(&ClusterHint::default())
-            .ok_or("no manager is known: set `seed`")?;
-        let previous_id = self.store.recovered_node_id();
-        let enrolling = enroll(&self.store, &token, &address, previous_id);
-        enrolling.await.map_err(|error| error.to_string())
-    }
-
     /// Persists the managers' addresses for the next start, when the seeds may be gone.
     pub(super) fn save_managers(&self, managers: &[String]) {
         let saved = self.store.update_enrollment(|enrollment| {
@@ -410,7 +322,7 @@ impl LeaderConnector {
     }
 
     /// Sleeps, but wakes early if the node starts to shut down or the lease's validity changes.
-    async fn delay(&self, delay: Duration) {
+    pub(super) async fn delay(&self, delay: Duration) {
         let mut phase = self.phase.clone();
         let mut valid = self.lease.watch_valid();
         valid.mark_unchanged();

@@ -1,4 +1,4 @@
-//! Joins and leaves the gossip pool as the node gains and loses its lease.
+//! Joins and leaves the gossip pool and the shared rate limits as the node gains and loses its lease.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -14,28 +14,43 @@ const GOSSIP_LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The range of the random delay between attempts to join gossip during a session.
 const GOSSIP_RETRY_DELAY: Range<Duration> = Duration::from_secs(10)..Duration::from_secs(30);
 
-/// The node is a gossip member only while it has a valid lease.
+/// The node's part in the cluster, which it has only while its lease is valid.
+pub enum Membership {
+    Gossip(GossipMembership),
+    /// Gossip is turned off, so only the session shows that the node is alive.
+    SessionOnly,
+}
+
+impl Membership {
+    pub fn gossip(&self) -> Option<&GossipMembership> {
+        match self {
+            Self::Gossip(membership) => Some(membership),
+            Self::SessionOnly => None,
+        }
+    }
+}
+
 impl LeaderConnector {
     /// Keeps trying to join gossip during a session, because the earlier failure may have been transient.
-    pub(super) async fn retry_join_gossip(
+    pub(super) async fn retry_join(
         &self,
         enrollment: &NodeEnrollment,
         managers: &[String],
-    ) -> GossipMembership {
+    ) -> Membership {
         loop {
             tokio::time::sleep(rand::random_range(GOSSIP_RETRY_DELAY)).await;
             let may_join = self.lease.is_valid() && *self.phase.borrow() == NodePhase::Running;
-            if may_join && let Some(joined) = self.join_gossip(enrollment, managers).await {
+            if may_join && let Some(joined) = self.join(enrollment, managers).await {
                 return joined;
             }
         }
     }
 
-    pub(super) async fn join_gossip(
+    pub(super) async fn join(
         &self,
         enrollment: &NodeEnrollment,
         managers: &[String],
-    ) -> Option<GossipMembership> {
+    ) -> Option<Membership> {
         let keys = match self.store.gossip_keys() {
             Ok(keys) => keys?,
             Err(error) => {
@@ -44,13 +59,19 @@ impl LeaderConnector {
             }
         };
         let id = enrollment.node_id.0;
+        if !self.settings.gossip {
+            self.limiter.set_keys(&keys);
+            self.limiter
+                .join_without_gossip(&self.settings, id, *self.local_ip.lock());
+            return Some(Membership::SessionOnly);
+        }
         match GossipMembership::start(&self.settings, &self.store, id, &keys, managers).await {
             Ok(membership) => {
                 self.limiter.set_keys(&keys);
                 self.limiter.join(&self.settings, membership.gossip());
                 self.status
                     .update(|s| s.gossip = Some(membership.gossip().clone()));
-                Some(membership)
+                Some(Membership::Gossip(membership))
             }
             Err(error) => {
                 self.warn_throttled(error.to_string());
@@ -60,11 +81,8 @@ impl LeaderConnector {
     }
 
     /// Subscribes to gossip's leader hint. Without a membership, the hint is empty and never changes.
-    pub(super) fn hint(
-        &self,
-        membership: Option<&GossipMembership>,
-    ) -> watch::Receiver<ClusterHint> {
-        match membership {
+    pub(super) fn hint(&self, membership: Option<&Membership>) -> watch::Receiver<ClusterHint> {
+        match membership.and_then(Membership::gossip) {
             Some(membership) => membership.hint(),
             None => watch::channel(ClusterHint::default()).1,
         }
@@ -97,16 +115,18 @@ impl LeaderConnector {
 
     /// Announces the withdrawal in gossip and drops the pending order, because the free version does not take part in the
     /// cluster.
-    pub(super) async fn withdraw_from_gossip(&self, membership: Option<GossipMembership>) {
+    pub(super) async fn withdraw(&self, membership: Option<Membership>) {
         self.limiter.withdraw();
         let Some(membership) = membership else { return };
         self.status.update(|status| status.gossip = None);
         self.applier.clear_pending_order();
-        membership
-            .gossip()
-            .clone()
-            .withdraw(GOSSIP_LEAVE_TIMEOUT)
-            .await;
+        if let Some(membership) = membership.gossip() {
+            membership
+                .gossip()
+                .clone()
+                .withdraw(GOSSIP_LEAVE_TIMEOUT)
+                .await;
+        }
         tracing::warn!(
             "left the cluster: the free version keeps serving the last good configuration, without updates or statistics; retrying the join automatically"
         );

@@ -2,35 +2,33 @@
 
 mod access;
 mod credentials;
+mod hello;
+mod transport;
 
-use std::sync::LazyLock;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use krakend_bundle::TemplateLayout;
-use krakend_domain::NodeCapability;
+use futures::{FutureExt, TryStreamExt};
 use krakend_proto::node::manager_message::Message as Inbound;
 use krakend_proto::node::node_message::Message as Outbound;
 use krakend_proto::node::question::Question as OperationRequest;
-use krakend_proto::node::{self as wire, ManagerMessage, NodeMessage};
+use krakend_proto::node::{self as wire, NodeMessage};
 use krakend_proto::uuid_from;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
-use uuid::Uuid;
 
 use super::backend_reports::{ejected_hosts, stale_names};
 use super::connector::{LeaderConnector, NodePhase};
+use super::gossip::Membership;
 use super::state::SessionState;
 use super::{SessionEndReason, check};
-use crate::applier::acknowledgement;
-use crate::cluster::{GossipMembership, ManagerSelector, has_newer_leader};
+use crate::cluster::{ManagerSelector, has_newer_leader};
 use crate::operations::request_samples;
 use crate::orders::NodeOrder;
-use crate::runtime::ActiveEngine;
 use crate::status::ConnectionStatus as SessionStatus;
 use crate::store::NodeEnrollment;
 use crate::trust::ManagerConnection;
+use transport::{ManagerMessages, describe_status, wait_until_reachable};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// The session is lost after this much silence. Managers send a heartbeat every second.
@@ -42,16 +40,14 @@ const STATISTICS_TIMEOUT: Duration = Duration::from_secs(3);
 const FAREWELL_TIMEOUT: Duration = Duration::from_secs(2);
 const OUTGOING_CAPACITY: usize = 64;
 
-/// Distinguishes this process from one with the same store on a cloned machine.
-static RUN_ID: LazyLock<Uuid> = LazyLock::new(Uuid::new_v4);
-
 /// One session with one manager.
 pub struct ManagerSession<'a> {
     pub node: &'a LeaderConnector,
     pub enrollment: NodeEnrollment,
-    pub membership: Option<&'a GossipMembership>,
+    pub membership: Option<&'a Membership>,
     pub selector: &'a mut ManagerSelector,
     pub address: &'a str,
+    pub is_relayed: bool,
     pub connection: ManagerConnection,
 }
 
@@ -82,18 +78,22 @@ impl ManagerSession<'_> {
         let mut hint = node.hint(self.membership);
         let mut file = node.operations.file_state();
         let mut saved_access = node.access.saved();
+        let mut leader_reachable = std::future::pending().boxed();
         loop {
             state.tick(node.lease.boot_ms());
+            if let Some(leader) = state.leader_to_probe.take() {
+                leader_reachable = wait_until_reachable(node, leader).boxed();
+            }
             tokio::select! {
-                message = incoming.message() => {
+                message = incoming.try_next() => {
                     let message = message.map_err(|status| SessionEndReason::Lost(describe_status(&status)))?;
                     let message = message.ok_or_else(|| SessionEndReason::Lost("the manager ended it".into()))?;
-                    state.last_received = Instant::now();
                     state.tick(node.lease.boot_ms());
                     if let Some(message) = message.message {
                         self.handle(message, &mut state)?;
                     }
                 }
+                leader = &mut leader_reachable, if !self.is_leaving() => return Err(SessionEndReason::LeaderReachable(leader)),
                 _ = ticks.tick() => self.heartbeat(&state)?,
                 Ok(()) = spooled.changed() => {}
                 Ok(()) = phase.changed() => {}
@@ -138,67 +138,6 @@ impl ManagerSession<'_> {
 
     fn is_leaving(&self) -> bool {
         *self.node.phase.borrow() != NodePhase::Running
-    }
-
-    async fn open(
-        &mut self,
-        outgoing: ReceiverStream<NodeMessage>,
-    ) -> Result<Streaming<ManagerMessage>, SessionEndReason> {
-        let opening = self.connection.client.session(outgoing);
-        match tokio::time::timeout(HEARTBEAT_TIMEOUT, opening).await {
-            Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(SessionEndReason::Lost(describe_status(&status))),
-            Err(_) => Err(SessionEndReason::Lost("the manager does not answer".into())),
-        }
-    }
-
-    fn hello(&self) -> wire::Hello {
-        let node = self.node;
-        let mut gateway = node.runtime.local_addr();
-        if gateway.ip().is_unspecified() {
-            gateway.set_ip(self.connection.local_ip);
-        }
-        let (kind, version) = match node.runtime.kind() {
-            ActiveEngine::Krakend { version } => ("krakend", version),
-            ActiveEngine::Embedded => ("embedded", krakend_gateway::GATEWAY_VERSION.to_owned()),
-        };
-        let gossip = self
-            .membership
-            .map(|membership| membership.advertise().to_string());
-        let mut metrics = node.settings.api_listen;
-        if metrics.ip().is_unspecified() {
-            metrics.set_ip(self.connection.local_ip);
-        }
-        let mut overrides = node.runtime.overrides().redacted();
-        overrides.extend(TemplateLayout::is_enabled().then(|| ("FC_ENABLE".into(), "1".into())));
-        let group = self.enrollment.group.clone();
-        wire::Hello {
-            lease_epoch: group.as_ref().map_or(0, |it| it.epoch),
-            lease_group_id: group.map(|it| it.id).unwrap_or_default(),
-            metrics_address: metrics.to_string(),
-            store_id: node.store_id.as_bytes().to_vec().into(),
-            name: node.settings.name.clone(),
-            gateway_address: gateway.to_string(),
-            gossip_address: gossip.unwrap_or_default(),
-            gateway_kind: kind.into(),
-            gateway_version: version,
-            version: env!("CARGO_PKG_VERSION").into(),
-            applied: node.applier.applied().as_ref().map(acknowledgement),
-            ready: node.runtime.is_ready(),
-            sent_ms: node.lease.boot_ms(),
-            run_id: RUN_ID.as_bytes().to_vec().into(),
-            said_goodbye: node.sent_goodbye.load(Ordering::Relaxed),
-            checks_documents: true,
-            labels: node.settings.labels.clone().into_iter().collect(),
-            prepares: true,
-            ephemeral: node.settings.ephemeral,
-            takes_serving: true,
-            capabilities: NodeCapability::ALL.map(|it| it.name().to_owned()).into(),
-            overrides: overrides.into_iter().collect(),
-            access: Some(node.access.cursor()),
-            limiter_port: node.limiter.port().into(),
-            limiter_status: node.limiter.status().into(),
-        }
     }
 
     fn handle(
@@ -305,15 +244,24 @@ impl ManagerSession<'_> {
 
     fn handle_welcome(&mut self, welcome: &wire::Welcome, state: &mut SessionState) {
         (state.term, state.confirmed_access) = (Some(welcome.term), None);
-        self.selector.on_welcome();
         self.node.store.clear_copied_flag();
         self.selector.update_managers(&welcome.managers);
+        self.selector.on_welcome(self.address, &welcome.leader);
         self.node.save_managers(&welcome.managers);
-        if let Some(membership) = self.membership {
+        if let Some(membership) = self.membership.and_then(Membership::gossip) {
             membership.update_managers(&welcome.managers);
         }
         let (address, term) = (self.address.to_owned(), welcome.term);
-        tracing::info!("joined: the manager at {address} leads in term {term}");
+        if welcome.relayed_by.is_empty() {
+            tracing::info!("joined: the manager at {address} leads in term {term}");
+        } else {
+            tracing::info!(
+                "joined: {} at {address} relays the session, because the leader at {} is out of reach; term {term}",
+                welcome.relayed_by,
+                welcome.leader
+            );
+            state.leader_to_probe = Some(welcome.leader.clone());
+        }
         self.node
             .status
             .update(|status| status.connection = SessionStatus::Joined { address, term });
@@ -347,11 +295,11 @@ impl ManagerSession<'_> {
     }
 
     fn heartbeat(&self, state: &SessionState) -> Result<(), SessionEndReason> {
-        let (since, timeout) = match state.term {
-            Some(_) => (state.last_received, HEARTBEAT_TIMEOUT),
-            None => (state.last_received, WELCOME_TIMEOUT),
+        let timeout = match state.term {
+            Some(_) => HEARTBEAT_TIMEOUT,
+            None => WELCOME_TIMEOUT,
         };
-        if since.elapsed() > timeout {
+        if self.connection.activity.idle_time() > timeout {
             return Err(SessionEndReason::Lost(format!(
                 "no word for {} s",
                 timeout.as_secs()
@@ -373,6 +321,7 @@ impl ManagerSession<'_> {
                     sent_ms,
                     ejected_hosts: ejected_hosts(self.node.runtime.ejected_hosts()),
                     stale_names: stale_names(),
+                    accept_error: krakend_gateway::accept_error().unwrap_or_default(),
                     limiter_status: self.node.limiter.status().into(),
                     gateway_certificate: certificate.map(|it| wire::CertificateValidity {
                         not_before_ms: it.not_before_ms,
@@ -435,19 +384,11 @@ impl ManagerSession<'_> {
 
 /// Ends the outgoing stream and waits until the manager has read it to its end. Dropping `incoming` resets the HTTP/2 stream, which
 /// would discard a reply that is still queued.
-async fn close_gracefully(state: SessionState, mut incoming: Streaming<ManagerMessage>) {
+async fn close_gracefully(state: SessionState, mut incoming: ManagerMessages) {
     drop(state);
-    let closed = async { while let Ok(Some(_)) = incoming.message().await {} };
+    let closed = async { while let Ok(Some(_)) = incoming.try_next().await {} };
     // The next session starts whether or not the manager responds.
     let _ = tokio::time::timeout(HEARTBEAT_TIMEOUT, closed).await;
-}
-
-/// Returns the manager's message, or a generic one for transport errors, whose details do not help.
-fn describe_status(status: &tonic::Status) -> String {
-    match std::error::Error::source(status) {
-        Some(_) => "the connection broke".into(),
-        None => status.message().into(),
-    }
 }
 
 /// Whether to end the session and join gossip, so that the next `Hello` has the gossip address. A leaving node must not:

@@ -3,6 +3,7 @@
 mod backend_reports;
 mod check;
 mod connector;
+mod enrollment;
 mod gossip;
 mod log_throttle;
 mod manager_session;
@@ -23,6 +24,8 @@ pub enum SessionEndReason {
         code: String,
         message: String,
     },
+    /// The session is relayed, and the leader at this address has come within reach.
+    LeaderReachable(String),
     /// Gossip reports a leader with a newer term.
     NewLeader,
     Lost(String),

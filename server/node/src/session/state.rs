@@ -28,7 +28,8 @@ pub(super) struct SessionState {
     /// The boot clock time at which the session loop last ran.
     last_tick_boot_ms: u64,
     last_stall: Option<ProcessStall>,
-    pub(super) last_received: Instant,
+    /// The leader's address, from the welcome of a relayed session until the probing of it has begun.
+    pub(super) leader_to_probe: Option<String>,
     /// The stream and last sequence number of the unacknowledged statistics batch. Only one batch is in flight at a time.
     pub(super) in_flight: Option<(Uuid, u64)>,
     pub(super) renewing: Option<JoinHandle<()>>,
@@ -59,7 +60,7 @@ impl SessionState {
             started: Instant::now(),
             last_tick_boot_ms: boot_ms,
             last_stall: None,
-            last_received: Instant::now(),
+            leader_to_probe: None,
             in_flight: None,
             renewing: None,
             leaving_since: None,

@@ -11,7 +11,7 @@ use krakend_settings::{
 };
 use zeroize::Zeroizing;
 
-use super::{GatewayChoice, NodeSettings, PartialSettings, labels, variables};
+use super::{GatewayChoice, NodeSettings, PartialSettings, labels, proxy, variables};
 use crate::listen::bindable_address;
 use crate::log::LogFormat;
 use crate::runtime::LimitSettings;
@@ -51,6 +51,7 @@ impl NodeSettings {
         let credentials = credentials.map(|it| PathBuf::from(&it.1));
         let from_file = SOURCES.read_file(file, &mut diagnostics);
         let from_environment = SOURCES.read_environment(environment, &mut diagnostics);
+        diagnostics.value_or_default(proxy::check_flag(flags.manager_proxy.as_deref()));
         let merged = flags.or(from_environment).or(from_file);
         let mut settings = merged.resolve(&mut diagnostics);
         settings.secrets_dir = settings.secrets_dir.take().or(credentials);
@@ -85,6 +86,8 @@ impl PartialSettings {
                     .collect(),
             ),
             secrets_dir: self.secrets_dir.or(other.secrets_dir),
+            manager_proxy: self.manager_proxy.or(other.manager_proxy),
+            gossip: self.gossip.or(other.gossip),
             gossip_listen: self.gossip_listen.or(other.gossip_listen),
             limits_listen: self.limits_listen.or(other.limits_listen),
             gossip_advertise: self.gossip_advertise.or(other.gossip_advertise),
@@ -156,6 +159,8 @@ impl PartialSettings {
             labels: labels::parse(&self.labels.unwrap_or_default(), diagnostics),
             variables: variables::parse(&self.variables.unwrap_or_default(), diagnostics),
             secrets_dir: self.secrets_dir.filter(|it| !it.as_os_str().is_empty()),
+            dialer: diagnostics.value_or_default(proxy::parse(self.manager_proxy.as_deref())),
+            gossip: self.gossip.unwrap_or(true),
             gossip_listen: (self.gossip_listen)
                 .unwrap_or(SocketAddr::from((Ipv4Addr::UNSPECIFIED, GOSSIP_PORT))),
             gossip_advertise,

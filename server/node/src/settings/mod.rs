@@ -3,6 +3,7 @@
 
 mod labels;
 mod load;
+mod proxy;
 #[cfg(test)]
 mod tests;
 mod variables;
@@ -132,6 +133,14 @@ pub struct PartialSettings {
     /// Directory with one file for each ${secret:NAME} [default: systemd's credentials directory]
     #[arg(long, value_name = "DIR")]
     pub secrets_dir: Option<PathBuf>,
+    /// Proxy for all connections to managers, such as http://proxy:3128 (CONNECT) or socks5://proxy:1080; a URL with a password
+    /// is not accepted as a flag [default: none]
+    #[arg(long, value_name = "URL")]
+    pub manager_proxy: Option<String>,
+    /// Gossip with the managers and the other nodes; turn it off where UDP does not pass between them [default: true]
+    #[arg(long, value_parser = BoolishValueParser::new())]
+    #[serde(deserialize_with = "yes_or_no")]
+    pub gossip: Option<bool>,
     /// Listen address for gossip (UDP) [default: 0.0.0.0:7000]
     #[arg(long, value_name = "IP:PORT", value_parser = bind_address)]
     #[serde(deserialize_with = "socket_address")]
@@ -245,6 +254,8 @@ pub struct NodeSettings {
     pub labels: BTreeMap<String, String>,
     pub variables: BTreeMap<String, String>,
     pub secrets_dir: Option<PathBuf>,
+    pub dialer: crate::cluster::NodeDialer,
+    pub gossip: bool,
     pub gossip_listen: SocketAddr,
     pub limits_listen: Option<SocketAddr>,
     pub gossip_advertise: Option<String>,

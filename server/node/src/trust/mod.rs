@@ -6,7 +6,7 @@ mod time;
 
 pub use client::{StoredCertificateError, session_tls};
 pub use krakend_proto::join::{
-    ConnectError, ManagerConnection, TlsSetupError, connect, enrolment_tls,
+    ConnectError, ManagerConnection, TlsSetupError, connect, enrolment_tls, handshake,
 };
 pub use renew::{CertificateRenewalError, renew};
 pub use time::ClusterClock;

@@ -67,7 +67,10 @@ impl NodeService for MockManager {
         let documents = self.documents.lock();
         let document = documents.get(&request.get_ref().digest[..]).cloned();
         let data = document.ok_or_else(|| Status::not_found("no such version"))?;
-        let chunk = wire::DocumentChunk { data: data.into() };
+        let chunk = wire::DocumentChunk {
+            data: data.into(),
+            is_zstd: false,
+        };
         Ok(Response::new(tokio_stream::once(Ok(chunk))))
     }
 
@@ -94,6 +97,15 @@ impl NodeService for MockManager {
         _: Request<wire::EnrollManagerRequest>,
     ) -> GrpcResult<wire::EnrollManagerResponse> {
         Err(Status::unimplemented(""))
+    }
+
+    type RelayedSessionStream = tokio_stream::Empty<Result<wire::Frame, Status>>;
+
+    async fn relayed_session(
+        &self,
+        _: Request<Streaming<wire::Frame>>,
+    ) -> GrpcResult<Self::RelayedSessionStream> {
+        Err(Status::unimplemented("no sessions"))
     }
 
     async fn session(

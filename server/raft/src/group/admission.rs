@@ -176,6 +176,7 @@ fn is_node_upkeep(command: &Command) -> bool {
             | Command::Alerting(_)
             | Command::Notification(_)
             | Command::ReportGossip { .. }
+            | Command::SetNodeConditions(_)
             | Command::ReportDrift { .. }
             | Command::DrainNode { .. }
             | Command::ReportRestart { .. }

@@ -215,6 +215,20 @@ impl GroupHandle {
         self.inner.relay(body, timeout).await
     }
 
+    /// Sets the handler for the streams of [`Self::relay_stream`]. Only the first call has an effect.
+    pub fn set_stream_relay(&self, handler: crate::RelayStreamHandler) {
+        self.inner.set_stream_relay(handler);
+    }
+
+    /// Opens a stream to the leader's handler, and returns its responses. Fails on the leader itself.
+    pub async fn relay_stream(
+        &self,
+        head: Vec<u8>,
+        messages: futures::stream::BoxStream<'static, bytes::Bytes>,
+    ) -> Result<crate::RelayedMessages, RelayError> {
+        self.inner.relay_stream(head, messages).await
+    }
+
     /// Sends an application request to the relay handler of a specific member, which need not be the leader. Returns `None` if
     /// the member does not respond or its version is too old.
     pub async fn relay_to_member(

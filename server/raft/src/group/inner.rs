@@ -72,6 +72,7 @@ pub(crate) struct GroupInner {
     pub(super) lock: Mutex<Option<DataDirLock>>,
     /// The handler for application requests that other managers relay to this one.
     pub(super) relay: super::relay::RelayHandlerSlot,
+    pub(super) stream_relay: super::relay_stream::StreamRelay,
 }
 
 impl fmt::Debug for GroupInner {

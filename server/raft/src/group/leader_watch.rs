@@ -29,11 +29,10 @@ use crate::{
     wire,
 };
 
-const OPEN_STREAM_TIMEOUT: Duration = Duration::from_secs(1);
-const REDIAL_TIMEOUT: Duration = Duration::from_millis(300);
+const OPEN_STREAM_TIMEOUT: Duration = Duration::from_secs(2);
+const REDIAL_TIMEOUT: Duration = Duration::from_millis(600);
 /// How long a voter waits to observe the leader's exit itself when a peer requests confirmation.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(150);
-const REQUEST_TIMEOUT: Duration = Duration::from_millis(400);
 /// Delay between fast redials. The kernel closes a process's sockets one by one, so a redial may reach a listener that is about
 /// to close.
 const REDIAL_DELAY: Duration = Duration::from_millis(10);
@@ -188,6 +187,7 @@ impl GroupInner {
             return;
         }
         let others = voters.iter().filter(|id| **id != leader && **id != me);
+        let requested_at = rt::Instant::now();
         let responses =
             join_all(others.map(|id| self.request_death_confirmation(*id, leader, term))).await;
         let mut witnesses: Vec<_> = responses.into_iter().flatten().collect();
@@ -196,7 +196,7 @@ impl GroupInner {
             return;
         }
         if preferred_successor(&witnesses) != Some(me) {
-            rt::sleep(self.timers.takeover_delay()).await;
+            rt::sleep(self.timers.takeover_delay(requested_at.elapsed())).await;
         }
         if self.follows(leader, term) {
             tracing::info!("the leader's process has ended: taking over without waiting");
@@ -218,7 +218,7 @@ impl GroupInner {
                 &address,
                 Some((id, member.store_id)),
                 &request,
-                REQUEST_TIMEOUT,
+                self.timers.response_timeout(),
                 |mut client, request| async move { client.confirm_death(request).await },
             )
             .await;
@@ -243,7 +243,7 @@ impl GroupInner {
                         &address,
                         Some((id, member.store_id)),
                         &request,
-                        REQUEST_TIMEOUT,
+                        self.timers.response_timeout(),
                         |mut client, request| async move { client.transfer_leader(request).await },
                     )
                     .await;

@@ -147,7 +147,11 @@ impl GroupInner {
             files.clone(),
             level_recorder,
         );
-        let network = NetworkFactory::new(dialer.clone(), local.clone());
+        let network = NetworkFactory::new(
+            dialer.clone(),
+            local.clone(),
+            config.timers.response_timeout(),
+        );
         let latest_vote = LatestVote::default();
         shared.is_starting.store(true, Ordering::SeqCst);
         let start = Raft::new(
@@ -192,6 +196,7 @@ impl GroupInner {
             runtime: Mutex::new(None),
             lock: Mutex::new(lock),
             relay: super::relay::RelayHandlerSlot::default(),
+            stream_relay: super::relay_stream::StreamRelay::default(),
         });
         runtime.spawn(status::watch_leadership(Arc::downgrade(&inner)));
         runtime.spawn(clock_skew::watch(Arc::downgrade(&inner)));

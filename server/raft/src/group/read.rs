@@ -203,7 +203,7 @@ impl GroupInner {
     /// Confirms leadership with a quorum, without relying on clocks. Falls back to a heartbeat round if the leader has not
     /// applied an entry of its own term yet, or a confirmation request was lost.
     async fn local_read_index(&self, timeout: Duration) -> ReadIndexOutcome {
-        let confirm_timeout = 2 * Duration::from_millis(self.timers.heartbeat_ms);
+        let confirm_timeout = 2 * self.timers.max_round_trip;
         let confirmed = self.confirmed_index(confirm_timeout.min(timeout)).await;
         self.voter_connections.count(confirmed.is_some());
         if let Some(index) = confirmed {

@@ -15,9 +15,6 @@ use crate::{
     types::{ManagerNode, MemberId},
 };
 
-/// Number of heartbeats that a member may miss before it counts as unreachable.
-const MAX_MISSED_HEARTBEATS: u32 = 3;
-
 /// The current leader and term, as known to this manager.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LeadershipStatus {
@@ -82,7 +79,7 @@ impl GroupInner {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let is_leader = metrics.state == ServerState::Leader;
-        let ack_timeout = Duration::from_millis(self.timers.heartbeat_ms) * MAX_MISSED_HEARTBEATS;
+        let ack_timeout = self.timers.ack_timeout();
         let membership = metrics.membership_config.membership();
         let voters: Vec<MemberId> = membership.voter_ids().collect();
         let checks = &self.local.address_checks;

@@ -23,7 +23,10 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::{io::AsyncReadExt, sync::Semaphore};
 use tonic::{Code, Response, Status};
 
-use super::{LocalManager, MAX_MESSAGE_BYTES, Transport, message::SnapshotHeader};
+use super::{
+    LocalManager, MAX_MESSAGE_BYTES, NetworkFactory, Transport,
+    election_connections::ElectionConnections, message::SnapshotHeader,
+};
 use crate::{
     codec, rt,
     types::{GroupMember, MemberId, Snapshot, TypeConfig, Vote},
@@ -50,6 +53,8 @@ pub(crate) struct PeerConnection {
     target: MemberId,
     member: GroupMember,
     local: Arc<LocalManager>,
+    election_connections: Arc<ElectionConnections>,
+    response_timeout: Duration,
     /// An error if the address or the TLS material is unusable.
     client: Result<ManagerPeerClient<Transport>, String>,
 }
@@ -58,7 +63,7 @@ impl PeerConnection {
     pub(super) fn new(
         target: MemberId,
         member: GroupMember,
-        local: Arc<LocalManager>,
+        factory: &NetworkFactory,
         channel: Result<Transport, String>,
     ) -> Self {
         let client = channel.map(|channel| {
@@ -69,7 +74,9 @@ impl PeerConnection {
         Self {
             target,
             member,
-            local,
+            local: factory.local.clone(),
+            election_connections: factory.election_connections.clone(),
+            response_timeout: factory.response_timeout,
             client,
         }
     }
@@ -85,17 +92,13 @@ impl PeerConnection {
         envelope(self.local.handshake(to), message).map_err(|error| network_error(&error))
     }
 
-    async fn call<T, F, Fut>(
-        &self,
-        request: Envelope,
-        timeout: Duration,
-        call: F,
-    ) -> Result<T, RpcError>
+    async fn call<T, F, Fut>(&self, request: Envelope, call: F) -> Result<T, RpcError>
     where
         T: DeserializeOwned,
         F: FnOnce(ManagerPeerClient<Transport>, Envelope) -> Fut,
         Fut: Future<Output = Result<Response<Reply>, Status>>,
     {
+        let timeout = self.response_timeout;
         let sent_at = self.local.clocks().start_request();
         self.local
             .unresponsive_peers
@@ -112,6 +115,26 @@ impl PeerConnection {
         let reply = reply.get_ref();
         self.local.record_response(sent_at, self.target, reply);
         codec::decode(&reply.payload).map_err(|error| network_error(&error))
+    }
+
+    /// Like [`Self::call`], on the connection of the current election if there is one.
+    async fn call_in_election<T, F, Fut>(
+        &mut self,
+        request: Envelope,
+        call: F,
+    ) -> Result<T, RpcError>
+    where
+        T: DeserializeOwned,
+        F: FnOnce(ManagerPeerClient<Transport>, Envelope) -> Fut,
+        Fut: Future<Output = Result<Response<Reply>, Status>>,
+    {
+        if let Some(client) = self.election_connections.get(self.target) {
+            self.client = Ok(client);
+        }
+        let response = self.call(request, call).await?;
+        self.election_connections
+            .record_response(self.target, self.client()?);
+        Ok(response)
     }
 
     /// Fails the stream once the follower needs entries that must be purged. Raft then purges them, and sends a snapshot.
@@ -165,14 +188,14 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RpcError> {
         let request = self.envelope(&wire::AppendRequest::from(&rpc))?;
         self.local.record_sent_commit(rpc.leader_commit);
         let call = |mut client: ManagerPeerClient<Transport>, request| async move {
             client.append(request).await
         };
-        let reply: wire::AppendReply = self.call(request, option.hard_ttl(), call).await?;
+        let reply: wire::AppendReply = self.call(request, call).await?;
         reply
             .into_result(&rpc)
             .map_err(|error| network_error(&error))
@@ -256,14 +279,12 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
     async fn vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let request = self.envelope(&wire::VoteRequest::from(rpc))?;
-        self.call(
-            request,
-            option.hard_ttl(),
-            |mut client, request| async move { client.vote(request).await },
-        )
+        self.call_in_election(request, |mut client, request| async move {
+            client.vote(request).await
+        })
         .await
         .map(wire::VoteReply::into)
     }
@@ -271,14 +292,12 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
     async fn pre_vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let request = self.envelope(&wire::VoteRequest::from(rpc))?;
-        self.call(
-            request,
-            option.hard_ttl(),
-            |mut client, request| async move { client.pre_vote(request).await },
-        )
+        self.call_in_election(request, |mut client, request| async move {
+            client.pre_vote(request).await
+        })
         .await
         .map(wire::VoteReply::into)
     }
@@ -305,14 +324,12 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
     async fn transfer_leader(
         &mut self,
         req: TransferLeaderRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
         let request = self.envelope(&wire::TransferLeaderRequest::from(&req))?;
-        self.call(
-            request,
-            option.hard_ttl(),
-            |mut client, request| async move { client.transfer_leader(request).await },
-        )
+        self.call(request, |mut client, request| async move {
+            client.transfer_leader(request).await
+        })
         .await
         .map(wire::TransferLeaderReply::into_response)
     }

@@ -39,6 +39,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(1000);
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
 /// Minimum time between warnings about a peer with a different group secret.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
+/// Bounds what is buffered for each of many streams.
+const SMALL_STREAM_WINDOW_BYTES: u32 = 64 << 10;
+/// The largest flow-control window of HTTP/2.
+const MAX_WINDOW_BYTES: u32 = (1 << 31) - 1;
 
 trait AsyncStream: AsyncRead + AsyncWrite + Send {}
 impl<T: AsyncRead + AsyncWrite + Send> AsyncStream for T {}
@@ -48,6 +52,7 @@ impl<T: AsyncRead + AsyncWrite + Send> AsyncStream for T {}
 pub(crate) struct PeerDialer {
     tls: Option<ReloadableTls>,
     last_warning: Arc<Mutex<Option<Instant>>>,
+    has_many_streams: bool,
 }
 
 impl PeerDialer {
@@ -55,6 +60,15 @@ impl PeerDialer {
         Self {
             tls,
             last_warning: Arc::default(),
+            has_many_streams: false,
+        }
+    }
+
+    /// Returns a dialer for connections on which a stream whose reader is slow must not block the others.
+    pub(crate) fn for_many_streams(self) -> Self {
+        Self {
+            has_many_streams: true,
+            ..self
         }
     }
 
@@ -72,7 +86,12 @@ impl PeerDialer {
         if crate::simulation::is_running() {
             return Ok(Transport::simulated(address));
         }
-        let endpoint = endpoint(&address())?;
+        let mut endpoint = endpoint(&address())?;
+        if self.has_many_streams {
+            endpoint = endpoint
+                .initial_stream_window_size(SMALL_STREAM_WINDOW_BYTES)
+                .initial_connection_window_size(MAX_WINDOW_BYTES);
+        }
         let dialer = self.clone();
         let connector = tower::service_fn(move |_: http::Uri| {
             let (dialer, address) = (dialer.clone(), address());

@@ -6,6 +6,7 @@ mod capacities;
 mod client;
 mod clocks;
 mod dialer;
+mod election_connections;
 mod factory;
 mod freshness;
 mod local_manager;

@@ -190,6 +190,7 @@ impl ManagerPeer for PeerService {
     type AppendStreamStream = ReceiverStream<Result<Reply, Status>>;
     type AttendStream = ReceiverStream<Result<Reply, Status>>;
     type ConfirmStream = BoxStream<'static, Result<Reply, Status>>;
+    type RelayStreamStream = BoxStream<'static, Result<Reply, Status>>;
     type FetchSnapshotStream = ReceiverStream<Result<Reply, Status>>;
 
     async fn append(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
@@ -309,6 +310,28 @@ impl ManagerPeer for PeerService {
     async fn consult(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
         let (_, message): (_, RelayRequest) = self.decode_member(&request)?;
         self.reply(&self.inner.handle_consult(message).await)
+    }
+
+    async fn relay_stream(
+        &self,
+        request: Request<Streaming<Envelope>>,
+    ) -> Result<Response<Self::RelayStreamStream>, Status> {
+        self.verify_role(&request)?;
+        let mut messages = request.into_inner();
+        let first = messages.message().await?;
+        let first = first.ok_or_else(|| Status::invalid_argument("the stream has no head"))?;
+        let from = self.verify(first.handshake.as_ref())?;
+        let payloads = Box::pin(messages.map(|message| Ok(message?.payload)));
+        let responses = self
+            .inner
+            .handle_relay_stream(from, decode_payload(&first)?, payloads)?;
+        let replies = responses.map(|response| {
+            Ok(Reply {
+                payload: response?,
+                ..Reply::default()
+            })
+        });
+        Ok(Response::new(Box::pin(replies)))
     }
 
     async fn attend(

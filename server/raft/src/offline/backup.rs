@@ -141,6 +141,7 @@ fn kind_label(key: &RecordKey) -> &'static str {
         | RecordKey::Keyring
         | RecordKey::LicenseNotes
         | RecordKey::NodeNote(_)
+        | RecordKey::NodeConditions(_)
         | RecordKey::KeyringHeld(_)
         | RecordKey::Budget
         | RecordKey::Changes => "group",

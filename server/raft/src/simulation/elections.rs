@@ -17,7 +17,7 @@ use crate::group::LeadershipStatus;
 /// Upper bound on the duration of an election.
 const ELECTION_WAIT: Duration = Duration::from_secs(3);
 
-const WRITE: PublishRequest = PublishRequest {
+pub(super) const WRITE: PublishRequest = PublishRequest {
     operation: 1,
     parent: None,
     is_idempotent: true,
@@ -167,7 +167,7 @@ pub(super) async fn start_stable_group(
     Ok((machines, leader))
 }
 
-fn client(machines: Vec<SimulatedMachine>) -> SimulatedClient {
+pub(super) fn client(machines: Vec<SimulatedMachine>) -> SimulatedClient {
     SimulatedClient {
         machines: Arc::new(machines),
         stop: Arc::default(),

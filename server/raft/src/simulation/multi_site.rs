@@ -1,10 +1,10 @@
-//! Checks the guarantees of the WAN timers ([`crate::RaftTimers::wan`]) for managers on several sites: a leader survives a
-//! partition of a few seconds, and is replaced if the partition lasts.
+//! Checks the guarantees of the timers at their longest round trip: the group keeps its leader and commits, a leader survives a
+//! short partition, and is replaced if the partition lasts.
 
 use std::{collections::BTreeSet, path::Path, time::Duration};
 
 use super::{
-    elections::{leadership_views, start_stable_group},
+    elections::{WRITE, client, leadership_views, start_stable_group},
     machine::SimulatedMachine,
     nemesis,
     run::{SimulationOutcome, three_machines},
@@ -12,34 +12,46 @@ use super::{
 };
 use crate::timers::RaftTimers;
 
-/// Latency between two sites. The round trip corresponds to sites on opposite sides of the world.
-const ONE_WAY_LATENCY: Duration = Duration::from_millis(150);
 const IDLE_DURATION: Duration = Duration::from_secs(60);
-/// Less than the five seconds without responses after which a leader stops its heartbeats to allow an election.
-const SHORT_PARTITION: Duration = Duration::from_secs(3);
 /// Longer than the ten seconds that a follower may wait before it starts an election.
 const FAILOVER_WAIT: Duration = Duration::from_secs(12);
 
-pub(super) fn run_multi_site(seed: u64, timers: RaftTimers) -> SimulationOutcome {
+pub(super) fn run_multi_site(
+    seed: u64,
+    timers: RaftTimers,
+    short_partition: Duration,
+) -> SimulationOutcome {
     SimulationOutcome::simulate(seed, move |dir| async move {
-        if let Err(reason) = scenario(&dir, timers).await {
+        if let Err(reason) = scenario(&dir, timers, short_partition).await {
             world().fail(reason);
         }
     })
 }
 
-async fn scenario(dir: &Path, timers: RaftTimers) -> Result<(), String> {
+async fn scenario(dir: &Path, timers: RaftTimers, short_partition: Duration) -> Result<(), String> {
     let world = world();
-    world.net().set_base_latency(ONE_WAY_LATENCY);
+    world.net().set_base_latency(timers.max_round_trip / 2);
     let machines = three_machines(dir);
     machines.iter().for_each(|it| it.set_timers(timers));
     let (machines, leader) = start_stable_group(machines).await?;
     let before = leadership_views(&machines);
     world.sleep(IDLE_DURATION).await;
+    if !client(machines.clone()).write(WRITE, leader.clone()).await {
+        return Err("the write is not acknowledged".into());
+    }
+    let (_, group) = leader.group().ok_or("the leader has ended")?;
+    if group
+        .status()
+        .members
+        .iter()
+        .any(|member| member.reachable != Some(true))
+    {
+        return Err("a distant member counts as unreachable".into());
+    }
     let machine_ids: Vec<_> = machines.iter().map(SimulatedMachine::machine_id).collect();
     let cut = nemesis::isolated(&machine_ids, leader.machine_id());
     world.net().set_cut(cut.clone());
-    world.sleep(SHORT_PARTITION).await;
+    world.sleep(short_partition).await;
     world.net().set_cut(BTreeSet::new());
     world.sleep(FAILOVER_WAIT).await;
     let after = leadership_views(&machines);

@@ -17,6 +17,7 @@ mod membership;
 mod metrics;
 mod migration;
 mod offline;
+mod relayed_streams;
 mod released_statistics;
 mod secrets;
 mod support;

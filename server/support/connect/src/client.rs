@@ -1,4 +1,4 @@
-//! The HTTP client of the manager and the command line.
+//! The HTTP client of the manager and the command line, and the tunnels of a node behind a proxy.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,10 +19,10 @@ use tokio::net::TcpStream;
 use tokio::sync::OnceCell;
 use tower::Service;
 
-use crate::dial::Connecting;
+use crate::dial::{Connecting, open_tunnel};
 use crate::{
-    BoxError, Dialer, ForwardProxies, OutboundStream, ServerVerifier, open, system_certificates,
-    tls_handshake,
+    BoxError, Dialer, ForwardProxies, ForwardProxy, OutboundStream, ServerVerifier, open,
+    system_certificates, tls_handshake,
 };
 
 /// Sends requests over pooled connections. Clones share the pool.
@@ -51,15 +51,9 @@ impl HttpClient {
             Some(pem) => Some(tls_config(parse_certificates(pem)?)?),
             None => None,
         };
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        Ok(Self::from_connector(ClientConnector {
-            tcp,
-            tls: Arc::new(OnceCell::new_with(config)),
-            proxies: ForwardProxies::from_environment(),
-            ca_setting,
-        }))
+        Ok(Self::from_connector(ClientConnector::new(
+            config, ca_setting,
+        )))
     }
 
     /// Returns a client that ignores the proxy variables, for traffic inside the cluster.
@@ -116,6 +110,47 @@ struct ClientConnector {
     tls: Arc<OnceCell<Arc<ClientConfig>>>,
     proxies: Arc<ForwardProxies>,
     ca_setting: &'static str,
+}
+
+impl ClientConnector {
+    fn new(tls: Option<Arc<ClientConfig>>, ca_setting: &'static str) -> Self {
+        let mut tcp = HttpConnector::new();
+        tcp.enforce_http(false);
+        tcp.set_nodelay(true);
+        Self {
+            tcp,
+            tls: Arc::new(OnceCell::new_with(tls)),
+            proxies: ForwardProxies::from_environment(),
+            ca_setting,
+        }
+    }
+}
+
+/// Opens tunnels through one proxy, for protocols other than HTTP.
+#[derive(Clone)]
+pub struct TunnelClient {
+    connector: ClientConnector,
+    proxy: Arc<ForwardProxy>,
+}
+
+impl TunnelClient {
+    pub fn new(proxy: ForwardProxy) -> Self {
+        Self {
+            connector: ClientConnector::new(None, "SSL_CERT_FILE"),
+            proxy: Arc::new(proxy),
+        }
+    }
+
+    /// The proxy's URL, without credentials.
+    pub fn proxy_address(&self) -> &Uri {
+        &self.proxy.address
+    }
+
+    /// Opens a tunnel to `address` (`host:port`). The proxy resolves the host name.
+    pub async fn open(&self, address: &str) -> Result<OutboundStream, BoxError> {
+        let target = Uri::try_from(format!("https://{address}"))?;
+        open_tunnel(&self.connector, &self.proxy, target).await
+    }
 }
 
 impl Dialer for ClientConnector {

@@ -16,7 +16,7 @@ use tokio_rustls::TlsConnector;
 use tower::Service;
 
 use crate::OutboundStream;
-use crate::proxies::{ForwardProxies, ProxyScheme};
+use crate::proxies::{ForwardProxies, ForwardProxy, ProxyScheme};
 
 /// As in KrakenD, this timeout is fixed.
 const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -48,31 +48,40 @@ pub async fn open<D: Dialer>(
         return open_directly(dialer, uri).await;
     };
     let is_tls = uri.scheme() == Some(&Scheme::HTTPS);
+    if !is_tls && proxy.kind == ProxyScheme::Http {
+        let stream = open_directly(dialer, proxy.address.clone()).await?;
+        return Ok(OutboundStream::Proxied(Box::new(stream)));
+    }
+    let stream = open_tunnel(dialer, proxy, uri.clone()).await?;
+    if !is_tls {
+        return Ok(stream);
+    }
+    dialer.start_tls(stream, &uri).await
+}
+
+/// Has the proxy connect to the host and port of `uri`.
+pub(crate) async fn open_tunnel<D: Dialer>(
+    dialer: &D,
+    proxy: &ForwardProxy,
+    uri: Uri,
+) -> Result<OutboundStream, BoxError> {
     let direct = DirectConnector(dialer.clone());
-    let stream = match proxy.kind {
+    match proxy.kind {
         ProxyScheme::Socks => {
             let mut socks = SocksV5::new(proxy.address.clone(), direct);
             if let Some((user, password)) = &proxy.credentials {
                 socks = socks.with_auth(user.clone(), password.clone());
             }
-            socks.call(uri.clone()).await?
+            Ok(socks.call(uri).await?)
         }
-        ProxyScheme::Http if is_tls => {
+        ProxyScheme::Http => {
             let mut tunnel = Tunnel::new(proxy.address.clone(), direct);
             if let Some(authorization) = &proxy.authorization {
                 tunnel = tunnel.with_auth(authorization.clone());
             }
-            tunnel.call(uri.clone()).await?
+            Ok(tunnel.call(uri).await?)
         }
-        ProxyScheme::Http => {
-            let stream = open_directly(dialer, proxy.address.clone()).await?;
-            OutboundStream::Proxied(Box::new(stream))
-        }
-    };
-    if !is_tls {
-        return Ok(stream);
     }
-    dialer.start_tls(stream, &uri).await
 }
 
 async fn open_directly<D: Dialer>(dialer: &D, uri: Uri) -> Result<OutboundStream, BoxError> {

@@ -8,8 +8,8 @@ mod proxies;
 mod stream;
 mod verifier;
 
-pub use client::HttpClient;
+pub use client::{HttpClient, TunnelClient};
 pub use dial::{BoxError, Dialer, open, tls_handshake};
-pub use proxies::ForwardProxies;
+pub use proxies::{ForwardProxies, ForwardProxy};
 pub use stream::OutboundStream;
 pub use verifier::{ServerVerifier, system_certificates};

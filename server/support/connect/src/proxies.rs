@@ -105,7 +105,8 @@ impl ForwardProxies {
 }
 
 impl ForwardProxy {
-    fn parse(text: &str) -> Option<Self> {
+    /// Parses a URL such as `http://user:password@proxy:3128`. As in Go, any unknown scheme means HTTP.
+    pub fn parse(text: &str) -> Option<Self> {
         let with_scheme = if text.contains("://") {
             text.to_owned()
         } else {

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::mem::MaybeUninit;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -21,6 +22,14 @@ pub enum OutboundStream {
 }
 
 impl OutboundStream {
+    pub fn local_addr(&self) -> io::Result<SocketAddr> {
+        match self {
+            OutboundStream::Tcp(io) => io.inner().local_addr(),
+            OutboundStream::Tls(io) => io.inner().get_ref().0.inner().local_addr(),
+            OutboundStream::Proxied(stream) => stream.local_addr(),
+        }
+    }
+
     /// Whether the kernel has received neither data nor a close on this socket. A normal read would only consult Tokio's
     /// readiness state, which is updated between tasks.
     pub fn has_no_pending_input(&self) -> bool {

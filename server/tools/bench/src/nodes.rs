@@ -17,7 +17,7 @@ use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use hyper::Method;
-use krakend_proto::join::{JoinToken, connect};
+use krakend_proto::join::{DirectDialer, JoinToken, connect};
 use krakend_proto::node::NodeMessage;
 use krakend_proto::node::manager_message::Message as InboundMessage;
 use serde::Serialize;
@@ -257,7 +257,7 @@ async fn register_all(nodes: usize, token: &JoinToken, address: &str) -> Result<
 /// Enrols a node, has it take its seat, and ends its session.
 async fn register(number: usize, token: &JoinToken, address: &str) -> Result<()> {
     let identity = enrol(token, address).await?;
-    let mut connection = connect(address, identity.tls_config.clone()).await?;
+    let mut connection = connect(&DirectDialer, address, identity.tls_config.clone()).await?;
     let (sender, outgoing) = mpsc::channel(1);
     let message = Some(hello(number, &identity, ""));
     sender

@@ -8,7 +8,7 @@ use crate::pure::nodes::{labels, with_removal_reason};
 use crate::pure::status_label;
 use crate::pure::{clock, format, route};
 use crate::ui::mark::MarkIcon;
-use krakend_api::{Node, NodeState};
+use krakend_api::{Node, NodeCondition, NodeState};
 use leptos::prelude::*;
 
 /// Shows the node's state, address, runtime, gossip status, session and lease.
@@ -54,6 +54,9 @@ pub fn NodeSummary(store: AppStore, page: NodePageState) -> impl IntoView {
                 return format!("moved here from {}", moved.gateway_address);
             }
             let port = |a: &str| a.rsplit_once(':').map_or(a, |(_, p)| p).to_owned();
+            if n.gossip_address.is_empty() {
+                return format!("gateway {}", port(&n.gateway_address));
+            }
             format!(
                 "gossip {}, gateway {}",
                 port(&n.gossip_address),
@@ -63,6 +66,7 @@ pub fn NodeSummary(store: AppStore, page: NodePageState) -> impl IntoView {
     };
     let gossip = move || {
         page.with_node(|n| match (&n.gossip_blocked_since, n.state) {
+            _ if n.gossip_address.is_empty() => "off",
             (Some(_), _) => "blocked",
             (None, NodeState::Active) => "alive",
             (None, NodeState::Unreachable) => "silent",
@@ -97,6 +101,16 @@ pub fn NodeSummary(store: AppStore, page: NodePageState) -> impl IntoView {
     };
     let session = move || {
         page.with_node(|n| match (&n.session_manager, n.state) {
+            _ if n
+                .conditions
+                .iter()
+                .any(|condition| condition.kind == NodeCondition::NO_SESSION) =>
+            {
+                "none".to_owned()
+            }
+            _ if n.relayed_by.is_some() => {
+                format!("through {}", n.relayed_by.as_deref().unwrap_or_default())
+            }
             (Some(name), _) => format!("to {name}"),
             (None, NodeState::Active) => leader(),
             (None, _) => "none".to_owned(),
@@ -130,6 +144,9 @@ pub fn NodeSummary(store: AppStore, page: NodePageState) -> impl IntoView {
             <div><dt>"Lease"</dt><dd><a class="title-link" href="/licence">{lease}</a></dd><dd class="more-fact" title=move || lease_at().map(clock::format_utc)>{lease_until} {seat}</dd></div>
         </dl>
         {move || label_links(page.with_node(labels))}
+        {move || page.with_node(|node| node.conditions.clone()).into_iter().map(|condition| view! {
+            <p class="cell story notice" data-testid="condition"><MarkIcon mark=StatusMark::Unreachable /> <span>{crate::pure::rollout_view::as_sentence(&condition.message)}</span></p>
+        }).collect_view()}
         {move || page.node.with(|n| n.as_ref().and_then(duplicate_id_warning)).map(|(title, text)| view! {
             <p class="cell story notice" data-testid="notice"><MarkIcon mark=StatusMark::Unreachable /> <strong>{title}</strong> <span>{text}</span></p>
         })}

@@ -82,13 +82,8 @@ pub async fn list(
                 .as_ref()
                 .is_none_or(|wanted| has_labels(&view.state, node.id, wanted))
     };
-    let mut nodes: Vec<_> = view
-        .state
-        .nodes()
-        .filter(wanted)
-        .take(limit + 1)
-        .map(|node| to_api::node(&api, &view.state, node))
-        .collect();
+    let records = view.state.nodes().filter(wanted).take(limit + 1);
+    let mut nodes = to_api::nodes(&api, &view.state, records);
     let more = nodes.len() > limit;
     nodes.truncate(limit);
     let next_cursor = nodes.last().filter(|_| more).map(|node| node.id.clone());
@@ -154,11 +149,7 @@ fn has_labels(state: &ClusterState, id: NodeId, selector: &str) -> bool {
 /// The first page of a fleet's nodes, for the dashboard's live messages.
 pub fn first_page(api: &ApiContext, state: &ClusterState, fleet: &FleetName) -> api::NodeList {
     let mut records = state.nodes_of(fleet);
-    let nodes: Vec<_> = records
-        .by_ref()
-        .take(MAX_PAGE_SIZE)
-        .map(|node| to_api::node(api, state, node))
-        .collect();
+    let nodes = to_api::nodes(api, state, records.by_ref().take(MAX_PAGE_SIZE));
     let more = records.next().is_some();
     let next_cursor = nodes.last().filter(|_| more).map(|node| node.id.clone());
     api::NodeList {
@@ -191,7 +182,7 @@ pub async fn show(
             incarnation: it.incarnation,
             round_trip_ms: it.round_trip_ms,
         }),
-        ..to_api::node(&api, &view.state, node)
+        ..to_api::nodes(&api, &view.state, [node]).swap_remove(0)
     };
     Ok(json_response(&view, body))
 }

@@ -9,6 +9,7 @@ use tokio::task::JoinHandle;
 
 use super::ManagerSession;
 use crate::session::SessionEndReason;
+use crate::session::gossip::Membership;
 use crate::session::state::SessionState;
 use crate::store::GossipKeys;
 use crate::trust::renew;
@@ -73,7 +74,9 @@ impl ManagerSession<'_> {
             );
             return Ok(());
         };
-        if let (Some(membership), Some(ring)) = (self.membership, keys.ring()) {
+        if let (Some(membership), Some(ring)) =
+            (self.membership.and_then(Membership::gossip), keys.ring())
+        {
             membership.gossip().set_keys(ring);
         }
         self.node.limiter.set_keys(&keys);

@@ -75,9 +75,15 @@ fn a_group_at_rest_elects_nobody_for_ten_minutes() {
 #[test]
 fn between_sites_a_leader_stays_over_three_seconds_of_silence_and_is_succeeded_after_twelve() {
     for seed in 0..5 {
-        let outcome = run_multi_site(seed, RaftTimers::wan());
+        let outcome = run_multi_site(seed, RaftTimers::wan(), Duration::from_secs(3));
         assert!(outcome.result.is_ok(), "{}", outcome.failure_report(seed));
     }
-    // At this latency, a group with the LAN timers cannot even form.
-    assert!(run_multi_site(0, RaftTimers::lan()).result.is_err());
+}
+
+#[test]
+fn the_default_timers_work_with_a_quarter_of_a_second_between_managers() {
+    for seed in 0..10 {
+        let outcome = run_multi_site(seed, RaftTimers::lan(), Duration::ZERO);
+        assert!(outcome.result.is_ok(), "{}", outcome.failure_report(seed));
+    }
 }

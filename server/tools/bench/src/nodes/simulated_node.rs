@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use krakend_domain::{EndpointSample, LatencySketch, MINUTE_MS, StatisticsSample};
 use krakend_proto::encode_sample;
-use krakend_proto::join::{JoinToken, ManagerConnection, connect, enrolment_tls};
+use krakend_proto::join::{DirectDialer, JoinToken, ManagerConnection, connect, enrolment_tls};
 use krakend_proto::node::manager_message::Message as InboundMessage;
 use krakend_proto::node::node_message::Message as OutboundMessage;
 use krakend_proto::node::{self as wire, NodeMessage};
@@ -79,7 +79,7 @@ struct SampleGenerator {
 }
 
 pub async fn enrol(token: &JoinToken, address: &str) -> Result<NodeIdentity> {
-    let mut connection = connect(address, enrolment_tls(token.ca_sha256)?).await?;
+    let mut connection = connect(&DirectDialer, address, enrolment_tls(token.ca_sha256)?).await?;
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let request = CertificateParams::default().serialize_request(&key)?;
     let request = wire::EnrollRequest {
@@ -128,7 +128,9 @@ impl SimulatedNode {
         let mut manager = self.leader;
         loop {
             let address = self.managers[manager % self.managers.len()].to_string();
-            if let Ok(connection) = connect(&address, self.identity.tls_config.clone()).await {
+            if let Ok(connection) =
+                connect(&DirectDialer, &address, self.identity.tls_config.clone()).await
+            {
                 let _ = self.session(connection, membership.as_mut()).await;
             }
             manager += 1;
@@ -218,12 +220,24 @@ async fn download_and_acknowledge(
     order: wire::Desired,
 ) -> Result<OutboundMessage> {
     let digest = order.digest.clone();
-    let chunks = connection.client.download(wire::DownloadRequest { digest });
-    let (mut chunks, mut bytes) = (chunks.await?.into_inner(), 0);
+    let chunks = connection.client.download(wire::DownloadRequest {
+        digest,
+        accepts_zstd: true,
+    });
+    let mut chunks = chunks.await?.into_inner();
+    let mut body = Vec::new();
+    let mut is_compressed = false;
     while let Some(chunk) = chunks.message().await? {
-        bytes += chunk.data.len() as u64;
+        body.extend_from_slice(&chunk.data);
+        is_compressed = chunk.is_zstd;
     }
-    ensure!(bytes == order.size_bytes, "the document is not whole");
+    if is_compressed {
+        body = zstd::bulk::decompress(&body, order.size_bytes as usize)?;
+    }
+    ensure!(
+        body.len() as u64 == order.size_bytes,
+        "the document is not whole"
+    );
     Ok(OutboundMessage::Acknowledgement(wire::Acknowledgement {
         epoch: order.epoch,
         generation: order.generation,
