@@ -24,5 +24,6 @@ pub mod tls;
 pub use convert::{FieldLengthError, digest_from, uuid_from};
 pub use lease::{LeaseClaims, LeaseError};
 pub use sample::{
-    SampleError, decode_sample, decode_served_sample, encode_sample, encode_served_sample,
+    MAX_SAMPLE_BYTES, SampleError, decode_sample, decode_served_sample, encode_sample,
+    encode_served_sample,
 };

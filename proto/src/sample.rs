@@ -4,8 +4,7 @@ use krakend_domain::StatisticsSample;
 
 /// The format version. An encoded sample is this byte followed by postcard data.
 const FORMAT: u8 = 1;
-/// The largest sample that is accepted. It allows for a thousand endpoints and as many backends with half a KiB of latency data
-/// each, and fits into a log entry.
+/// The largest sample that is accepted. It allows for about 4,000 endpoints and as many backends, and fits into a log entry.
 pub const MAX_SAMPLE_BYTES: usize = 2 << 20;
 
 /// A sample cannot be decoded. The sending node retains the sample and reports the error.

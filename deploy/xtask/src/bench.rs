@@ -17,6 +17,7 @@ pub struct BenchArgs {
     /// [--kept-h N] [--rest-s N] [--no-gossip] [--json] [--dir DIR], gossip [--quick] [--hour-of N] [--json] [--seed N], statistics [--nodes N] [--endpoints N] [--days N]
     /// [--json], gateway [--quick] [--json] [--row NAME] [--server NAME] [--connections N] [--other-node FILE], soak [--seconds N], judge [--seed N] [--rollouts N] [--json],
     /// storage --released FILE [--fleets N] [--minutes N] [--json], longevity [--days N] [--json], capacity [--memory-mib N] [--disk-mib N] [--json],
+    /// scale [--fleets N] [--minutes N] [--released FILE] [--json],
     /// limits [--quick] [--seed N] [--json], limiter (only its simulation), incidents [--seed N] [--fleets N] [--hours N] [--outages N] [--json], --help
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     arguments: Vec<String>,
@@ -39,7 +40,7 @@ pub fn run(args: &BenchArgs) -> Result<()> {
     }
     let peer = match benchmark {
         "nodes" | "statistics" | "gateway" | "soak" | "limits" | "storage" | "longevity"
-        | "capacity" => None,
+        | "capacity" | "scale" => None,
         "gossip" => Some(ensure_peer(
             "memberlist",
             "memberlist to compare with",
@@ -53,6 +54,7 @@ pub fn run(args: &BenchArgs) -> Result<()> {
     };
     let release = build::optimised_binaries(match benchmark {
         "gossip" | "statistics" => &["krakend-bench"],
+        "scale" => &["krakend-bench", "krakend-cluster-manager"],
         "gateway" | "soak" => &["krakend-bench", "krakend-node"],
         _ => &["krakend-bench", "krakend-node", "krakend-cluster-manager"],
     })?;
@@ -66,7 +68,7 @@ pub fn run(args: &BenchArgs) -> Result<()> {
     bench.args(&args.arguments);
     if matches!(
         benchmark,
-        "group" | "nodes" | "limits" | "storage" | "longevity" | "capacity"
+        "group" | "nodes" | "limits" | "storage" | "longevity" | "capacity" | "scale"
     ) {
         if let Some(etcd) = peer {
             bench.arg("--etcd").arg(etcd);

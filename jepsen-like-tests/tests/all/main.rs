@@ -68,6 +68,7 @@ mod krakend_upgrade;
 mod krakendctl;
 mod lagging_manager;
 mod large_documents;
+mod large_fleets;
 mod leader_dies;
 mod leader_stops;
 mod lease;

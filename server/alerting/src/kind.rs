@@ -90,6 +90,7 @@ alarm_kinds! {
     GatewayRestarting "gateway-restarting" Nodes Warning 0 "the gateway on {subject} restarted {count time}";
     NodesCrashing "nodes-crashing" Nodes Warning 0 "nodes of fleet {subject} {keep|kept} dying";
     StatisticsSilent "statistics-silent" Nodes Warning 30 "{nodes are} sending no statistics";
+    StatisticsCapped "statistics-capped" Nodes Info 0 "some endpoints {have|had} no statistics of their own";
     NodesUnreachable "nodes-unreachable" Nodes Warning 30 "{nodes are} unreachable";
     NodesWithoutSession "nodes-without-session" Nodes Warning 30 "{nodes are} without a session";
     NodesVersionBehind "nodes-version-behind" Nodes Warning 60 "{nodes are} behind the fleet's version";

@@ -27,8 +27,6 @@ mod tests;
 mod title;
 mod track;
 
-use std::collections::BTreeMap;
-
 use krakend_domain::{ClusterState, FleetName, Millis};
 
 pub use alarm::{ActiveAlarm, truncate_for_storage};
@@ -68,18 +66,17 @@ pub struct FleetContext<'a> {
     pub now: Millis,
 }
 
-/// Runs the stages up to the alarms. It retains only classified windows, so that it need not decode
+/// Runs the stages up to the alarms, for one fleet. It retains only classified windows, so that it need not decode
 /// them again: a new monitor gives the same results.
 #[derive(Debug, Default)]
 pub struct TrafficMonitor {
-    fleets: BTreeMap<FleetName, FleetTraffic>,
+    traffic: FleetTraffic,
 }
 
 impl TrafficMonitor {
     fn refresh(&mut self, state: &ClusterState, fleet: &FleetName, now: Millis) -> &FleetTraffic {
-        let traffic = self.fleets.entry(fleet.clone()).or_default();
-        traffic.refresh(state, fleet, now);
-        traffic
+        self.traffic.refresh(state, fleet, now);
+        &self.traffic
     }
 
     /// The fleet's problems, including those of incidents that have not recovered yet.
@@ -101,7 +98,13 @@ impl TrafficMonitor {
         objective_report::budget(traffic, name)
     }
 
-    pub fn forget_removed_fleets(&mut self, state: &ClusterState) {
-        self.fleets.retain(|fleet, _| state.fleet(fleet).is_some());
+    /// A notice if, in the windows that were last read, endpoints or backends have recently been summed as `(other)`.
+    pub fn series_limit_notice(&self, fleet: &FleetName, now: Millis) -> Option<ActiveAlarm> {
+        detect::series_limit::notice(&self.traffic, fleet, now)
+    }
+
+    /// An estimate of the monitor's memory.
+    pub fn heap_bytes(&self) -> usize {
+        self.traffic.minutes.heap_bytes() + self.traffic.hours.heap_bytes()
     }
 }

@@ -81,7 +81,7 @@ pub struct BudgetObservation {
     pub voters: Vec<VoterCapacity>,
     /// The leader's setting `statistics_max_bytes`.
     pub configured_bytes: Option<u64>,
-    /// The result of [`ClusterState::estimate_other_bytes`].
+    /// The result of [`ClusterState::estimate_other_bytes`], and the share of the leader's caches.
     pub other_bytes: u64,
 }
 

@@ -146,10 +146,11 @@ pub use secret::{
 };
 pub use series::{
     CompactSample, DEFAULT_STATISTICS_BYTES, ErrorStatusCount, HOUR_MS, LiveSample, LiveSeries,
-    LiveStatisticsSnapshot, MIN_STATISTICS_BYTES, MINUTE_MS, MergedSeries, NO_ROUTE, NodeRow,
-    OTHER_SERIES, PackedSeries, PackedWindow, ProcessUsage, QueryError, RowSortOrder, SeriesKind,
-    SeriesMeta, StatisticsQuery, StatisticsResult, TieredWindowKey, TimeSeriesRow, TimeStepTotals,
-    TotalsRow, WindowHeader, WindowTier, align_down, plan_step, query_statistics,
+    LiveStatisticsSnapshot, MAX_WINDOW_SERIES, MIN_STATISTICS_BYTES, MINUTE_MS, MergedSeries,
+    NO_ROUTE, NodeRow, OTHER_SERIES, PackedSeries, PackedWindow, ProcessUsage, QueryError,
+    RowSortOrder, SeriesKind, SeriesMeta, StatisticsQuery, StatisticsResult, TieredWindowKey,
+    TimeSeriesRow, TimeStepTotals, TotalsRow, WindowHeader, WindowTier, align_down, plan_step,
+    query_statistics,
 };
 pub use serving::{SERVING_LEVEL, VersionHistory, VersionStatus};
 pub use sketch::{EncodedSketch, LatencySketch};

@@ -7,7 +7,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use krakend_alerting::{BackendOutline, ConfigurationOutline, ConfigurationReader, EndpointName};
+use krakend_alerting::{
+    BackendOutline, ConfigurationOutline, ConfigurationReader, EndpointName, RECENT_VERSIONS,
+};
 use krakend_document::backends;
 use krakend_domain::{ChangeImpact, Digest, RolloutChange, VersionRecord};
 use krakend_gateway::{coerce_like_krakend, host_label};
@@ -15,15 +17,13 @@ use serde_json::Value;
 
 use crate::document::parse_document;
 
-/// Maximum number of cached documents. The least recently used one is evicted first.
-const MAX_CACHE_ENTRIES: usize = 256;
-/// Beyond this many endpoints, of about 400 bytes each, idle documents are evicted. Those in use stay, or they would be parsed again
-/// every few seconds.
-const MAX_CACHED_ENDPOINTS: usize = 10_000;
-const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-const MAX_CACHED_IMPACTS: usize = 64;
+/// A document in use is read at every evaluation, so it stays.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The memory of one endpoint's outline.
+const ENDPOINT_BYTES: usize = 400;
+const MAX_CACHED_IMPACTS: usize = RECENT_VERSIONS;
 
-/// An LRU cache of endpoints by document digest. An unreadable document is cached as `None`.
+/// One fleet's endpoints by document digest. An unreadable document is cached as `None`.
 #[derive(Debug, Default)]
 pub struct EndpointCache {
     by_digest: BTreeMap<Digest, CachedEndpoints>,
@@ -67,24 +67,17 @@ impl EndpointCache {
             last_used: now,
         };
         self.by_digest.insert(version.digest, cached);
-        while let Some(digest) = self.next_to_evict(now) {
-            self.by_digest.remove(&digest);
-        }
         endpoints
     }
 
-    fn next_to_evict(&self, now: Instant) -> Option<Digest> {
-        let (digest, oldest) = self
-            .by_digest
-            .iter()
-            .min_by_key(|(_, cached)| cached.last_used)?;
-        let sets = self.by_digest.values().flat_map(|cached| &cached.endpoints);
-        let is_large = sets.map(|set| set.len()).sum::<usize>() > MAX_CACHED_ENDPOINTS;
-        let is_idle = now - oldest.last_used >= IDLE_TIMEOUT;
-        if self.by_digest.len() > MAX_CACHE_ENTRIES || (is_large && is_idle) {
-            return Some(*digest);
-        }
-        None
+    pub fn evict_idle(&mut self, now: Instant) {
+        self.by_digest
+            .retain(|_, cached| now.saturating_duration_since(cached.last_used) < IDLE_TIMEOUT);
+    }
+
+    pub fn heap_bytes(&self) -> usize {
+        let outlines = self.by_digest.values().flat_map(|cached| &cached.endpoints);
+        outlines.map(|outline| outline.len() * ENDPOINT_BYTES).sum()
     }
 
     pub fn impact(&mut self, old: &VersionRecord, new: &VersionRecord) -> Arc<ChangeImpact> {
@@ -173,18 +166,15 @@ mod tests {
     }
 
     #[test]
-    fn a_large_document_is_evicted_once_it_is_idle() {
-        let endpoint = |number| serde_json::json!({"endpoint": format!("/{number}")});
-        let endpoints: Vec<_> = (0..=MAX_CACHED_ENDPOINTS).map(endpoint).collect();
-        let large = version(&serde_json::json!({"endpoints": endpoints}).to_string());
+    fn a_document_is_evicted_once_it_is_idle() {
+        let version = version(r#"{"endpoints": [{"endpoint": "/a"}]}"#);
         let mut cache = EndpointCache::default();
-        cache.get(&large).unwrap();
-        let last_used = cache.by_digest[&large.digest].last_used;
-        assert_eq!(cache.next_to_evict(last_used), None);
-        assert_eq!(
-            cache.next_to_evict(last_used + IDLE_TIMEOUT),
-            Some(large.digest)
-        );
+        cache.get(&version).unwrap();
+        let last_used = cache.by_digest[&version.digest].last_used;
+        cache.evict_idle(last_used);
+        assert_eq!(cache.heap_bytes(), ENDPOINT_BYTES);
+        cache.evict_idle(last_used + IDLE_TIMEOUT);
+        assert_eq!(cache.heap_bytes(), 0);
     }
 
     #[test]

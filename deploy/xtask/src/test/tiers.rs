@@ -104,6 +104,7 @@ const LONG_RUNS: &[(&str, &str)] = &[
     ),
     ("jepsen-like-tests::all", "dashboard_rollouts::"),
     ("jepsen-like-tests::all", "dashboard_versions::"),
+    ("jepsen-like-tests::all", "large_fleets::"),
     ("jepsen-like-tests::all", "packages::installed_packages"),
     ("jepsen-like-tests::all", "sites::a_node_that_only_gossips"),
     ("jepsen-like-tests::all", "sites::slow_link"),

@@ -1,6 +1,7 @@
 //! Reads a fleet's statistics windows, and counts each subject's requests by their outcome.
 
 mod outcome;
+mod sparse_history;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,9 +13,12 @@ use krakend_domain::{
 
 use crate::EndpointName;
 pub use outcome::{Outcome, OutcomeCounts, Outcomes, Period, SLOW_MS};
+pub use sparse_history::SparseHistory;
 
 pub const HISTORY_MINUTES: usize = 60;
 pub const BUDGET_HOURS: usize = 30 * 24;
+/// The memory of a series besides its counts: its names, and its entry in the map.
+const SERIES_OVERHEAD_BYTES: usize = 200;
 
 /// One subject's counts in each window of a [`WindowSpan`], newest first.
 pub type History = Vec<OutcomeCounts>;
@@ -32,6 +36,7 @@ pub struct WindowSpan {
     length_ms: u64,
     now: Millis,
     newest_start_ms: Millis,
+    newest_serial: u16,
     /// The sampled time of each window, summed over the nodes, newest first.
     covered_ms: Vec<u64>,
 }
@@ -40,8 +45,8 @@ pub struct WindowSpan {
 #[derive(Debug, Default)]
 pub struct ClassifiedWindows {
     pub span: WindowSpan,
-    pub endpoints: BTreeMap<EndpointName, History>,
-    pub backends: BTreeMap<BackendName, History>,
+    pub endpoints: BTreeMap<EndpointName, SparseHistory>,
+    pub backends: BTreeMap<BackendName, SparseHistory>,
     /// The sum of each objective's endpoints.
     pub objectives: BTreeMap<String, History>,
 }
@@ -96,6 +101,15 @@ impl FleetTraffic {
 }
 
 impl WindowSpan {
+    /// A number that identifies a window while it ages. It repeats only far beyond any span.
+    fn serial(&self, age: usize) -> u16 {
+        self.newest_serial.wrapping_sub(age as u16)
+    }
+
+    fn age(&self, serial: u16) -> usize {
+        self.newest_serial.wrapping_sub(serial).into()
+    }
+
     pub fn start_ms(&self, age: usize) -> Millis {
         self.newest_start_ms
             .saturating_sub(age as u64 * self.length_ms)
@@ -153,8 +167,10 @@ impl ClassifiedWindows {
             if std::mem::replace(&mut self.span.covered_ms[age], covered_ms) == covered_ms {
                 continue;
             }
-            self.histories()
-                .for_each(|history| history[age] = OutcomeCounts::default());
+            self.retain_series_windows(|other_age| other_age != age);
+            for history in self.objectives.values_mut() {
+                history[age] = OutcomeCounts::default();
+            }
             query.state.for_each_series(&key, |series| {
                 if with_series {
                     self.add_series(age, series);
@@ -166,12 +182,25 @@ impl ClassifiedWindows {
         }
     }
 
-    fn histories(&mut self) -> impl Iterator<Item = &mut History> {
-        let series = self
+    fn retain_series_windows(&mut self, should_retain: impl Fn(usize) -> bool) {
+        for history in self
             .endpoints
             .values_mut()
-            .chain(self.backends.values_mut());
-        series.chain(self.objectives.values_mut())
+            .chain(self.backends.values_mut())
+        {
+            history.retain(&self.span, &should_retain);
+        }
+    }
+
+    /// An estimate of the memory that the classified windows take.
+    pub fn heap_bytes(&self) -> usize {
+        let series = self.endpoints.values().chain(self.backends.values());
+        let series = series.map(|history| history.heap_bytes() + SERIES_OVERHEAD_BYTES);
+        let objectives = self
+            .objectives
+            .values()
+            .map(|history| size_of_val(&history[..]));
+        series.chain(objectives).sum()
     }
 
     fn advance(&mut self, query: &WindowQuery<'_>) {
@@ -185,38 +214,40 @@ impl ClassifiedWindows {
         self.span.length_ms = length_ms;
         self.span.now = query.now;
         self.span.newest_start_ms = align_down(query.now, length_ms);
+        self.span.newest_serial = (query.now / length_ms) as u16;
         self.span.covered_ms.resize(query.count, 0);
         if shift == 0 {
             return;
         }
         self.span.covered_ms.rotate_right(shift);
         self.span.covered_ms[..shift].fill(0);
-        for history in self.histories() {
+        for history in self.objectives.values_mut() {
             history.rotate_right(shift);
             history[..shift].fill(OutcomeCounts::default());
         }
-        let has_requests = |history: &mut History| history.iter().any(|counts| counts.total() > 0);
-        self.endpoints.retain(|_, history| has_requests(history));
-        self.backends.retain(|_, history| has_requests(history));
+        self.retain_series_windows(|age| (shift..query.count).contains(&age));
+        self.endpoints.retain(|_, history| !history.is_empty());
+        self.backends.retain(|_, history| !history.is_empty());
     }
 
     fn add_series(&mut self, age: usize, series: &PackedSeries<'_>) {
-        let empty = || self.span.empty_history();
-        let history = match series.kind {
-            SeriesKind::Total => return,
-            SeriesKind::Endpoint => {
-                let name = EndpointName::new(series.second, series.first);
-                self.endpoints.entry(name).or_insert_with(empty)
-            }
-            SeriesKind::Backend => {
-                let name = BackendName {
-                    host: series.first.into(),
-                    url_pattern: series.second.into(),
-                };
-                self.backends.entry(name).or_insert_with(empty)
-            }
+        if series.kind == SeriesKind::Total {
+            return;
+        }
+        let mut counts = OutcomeCounts::classify(series).with_latencies(&decode(series), SLOW_MS);
+        let history = if series.kind == SeriesKind::Endpoint {
+            let name = EndpointName::new(series.second, series.first);
+            self.endpoints.entry(name).or_default()
+        } else {
+            // No rule reads a backend's median.
+            counts.median_ms = None;
+            let name = BackendName {
+                host: series.first.into(),
+                url_pattern: series.second.into(),
+            };
+            self.backends.entry(name).or_default()
         };
-        history[age] = OutcomeCounts::classify(series).with_latencies(&decode(series), SLOW_MS);
+        history.insert(&self.span, age, &counts);
     }
 
     /// `owners` remembers the positions of each endpoint's objectives.
@@ -277,7 +308,7 @@ impl NodeTraffic {
                 length_ms: MINUTE_MS,
                 now,
                 newest_start_ms: align_down(now, MINUTE_MS),
-                covered_ms: Vec::new(),
+                ..WindowSpan::default()
             },
             totals: vec![OutcomeCounts::default(); minutes],
             restarts: Vec::new(),
@@ -317,7 +348,7 @@ pub fn node_endpoints(
     endpoints
 }
 
-pub fn add_history(sum: &mut History, history: &[OutcomeCounts]) {
+pub fn add_history(sum: &mut [OutcomeCounts], history: &[OutcomeCounts]) {
     for (sum, counts) in sum.iter_mut().zip(history) {
         *sum += counts;
     }

@@ -60,6 +60,20 @@ pub struct Period {
 }
 
 impl Outcome {
+    pub const ALL: [Self; OUTCOME_COUNT] = [
+        Self::Success,
+        Self::Redirected,
+        Self::Incomplete,
+        Self::Abandoned,
+        Self::Unauthorized,
+        Self::ClientError,
+        Self::BackendRejected,
+        Self::ClientLimited,
+        Self::Limited,
+        Self::ServerError,
+        Self::Slow,
+    ];
+
     pub fn of_status(status: u64) -> Self {
         match status {
             500.. => Self::ServerError,
@@ -164,7 +178,7 @@ impl OutcomeCounts {
         self.counts[outcome as usize]
     }
 
-    fn increment(&mut self, outcome: Outcome, count: u64) {
+    pub fn increment(&mut self, outcome: Outcome, count: u64) {
         self.counts[outcome as usize] = self.get(outcome) + count;
     }
 

@@ -5,7 +5,9 @@ use krakend_format::latency_text;
 
 use super::signals::{self, BurnRule, Onset};
 use super::{Certainty, Detection, Failures, Finding, Symptom};
-use crate::classify::{BackendName, History, Outcome, Outcomes, Period, SLOW_MS};
+use crate::classify::{
+    BackendName, Outcome, OutcomeCounts, Outcomes, Period, SLOW_MS, SparseHistory,
+};
 use crate::{AlarmKind, EndpointName};
 
 const SLOWDOWN_FACTOR: f64 = 10.0;
@@ -123,21 +125,23 @@ pub(super) fn check(detection: &mut Detection<'_>) {
     let Some(limit) = detection.context.limits.individual_error_rate else {
         return;
     };
-    let names: Vec<_> = detection.endpoints.keys().copied().collect();
-    for name in names
-        .into_iter()
-        .filter(|name| name.path != krakend_domain::NO_ROUTE)
-    {
+    let endpoints = detection.endpoints.iter();
+    let flawed = endpoints.filter(|(name, endpoint)| {
+        name.path != krakend_domain::NO_ROUTE && !endpoint.counted.is_flawless()
+    });
+    let flawed: Vec<_> = flawed.map(|(name, endpoint)| (*name, *endpoint)).collect();
+    for (name, endpoint) in flawed {
+        let history = endpoint.history();
         let id = name.to_subject();
         let judges_share = detection.objectives_of(name).next().is_none();
         for class in &ENDPOINT_CLASSES {
             let span = &detection.traffic.minutes.span;
-            let newest = signals::newest_of(span.iter(&detection.endpoints[name], class.outcomes));
+            let newest = signals::newest_of(span.iter(&history, class.outcomes));
             detection.record_level(class.kind, &id, newest);
             if newest.share() < limit {
                 continue;
             }
-            let periods = detection.periods(&detection.endpoints[name], class.outcomes);
+            let periods = detection.periods(&history, class.outcomes);
             let find_endpoint = &|_: &Detection<'_>| Some(name.clone());
             class.check(
                 detection,
@@ -154,7 +158,7 @@ pub(super) fn check(detection: &mut Detection<'_>) {
             .objectives_of(name)
             .all(|objective| objective.slower_than_ms.is_none())
         {
-            check_latency(detection, name);
+            check_latency(detection, name, &history);
         }
     }
     for (name, history) in &detection.traffic.minutes.backends {
@@ -162,15 +166,13 @@ pub(super) fn check(detection: &mut Detection<'_>) {
     }
 }
 
-fn check_latency(detection: &mut Detection<'_>, name: &EndpointName) {
-    let history = &detection.endpoints[name];
+fn check_latency(detection: &mut Detection<'_>, name: &EndpointName, history: &[OutcomeCounts]) {
     let newest = signals::newest_of(detection.traffic.minutes.span.iter(history, Outcomes::SLOW));
     detection.record_level(AlarmKind::EndpointSlow, &name.to_subject(), newest);
     // Timeouts are failures, and have a finding as such.
     if newest.share() < 0.5 || 2 * newest.served < newest.total {
         return;
     }
-    let history = &detection.endpoints[name];
     let medians: Vec<_> = history
         .iter()
         .filter_map(|counts| counts.median_ms.map(f64::from))
@@ -215,14 +217,30 @@ fn check_latency(detection: &mut Detection<'_>, name: &EndpointName) {
     });
 }
 
-fn check_backend(detection: &mut Detection<'_>, name: &BackendName, history: &History, limit: f64) {
+fn check_backend(
+    detection: &mut Detection<'_>,
+    name: &BackendName,
+    counted: &SparseHistory,
+    limit: f64,
+) {
     const CLASS: FailureClass = FailureClass::new(
         AlarmKind::BackendFailing,
         Outcomes::SERVER_ERRORS,
         Strictness::Share,
         "calls fail",
     );
-    if signals::newest_of(detection.traffic.minutes.span.iter(history, CLASS.outcomes)).share()
+    if counted.is_flawless() {
+        return;
+    }
+    let mut history = counted.expand(&detection.traffic.minutes.span);
+    if signals::newest_of(
+        detection
+            .traffic
+            .minutes
+            .span
+            .iter(&history, CLASS.outcomes),
+    )
+    .share()
         < limit / 2.0
     {
         return;
@@ -238,12 +256,11 @@ fn check_backend(detection: &mut Detection<'_>, name: &BackendName, history: &Hi
         return;
     }
     // A backend's statistics count its 4xx as failed calls. Only its callers know how many.
-    let mut history = history.clone();
     for caller in callers
         .iter()
         .filter_map(|caller| detection.endpoints.get(caller))
     {
-        for (counts, requests) in history.iter_mut().zip(caller) {
+        for (counts, requests) in history.iter_mut().zip(caller.history()) {
             counts.reclassify(
                 Outcome::ServerError,
                 Outcome::BackendRejected,

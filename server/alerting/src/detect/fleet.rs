@@ -43,18 +43,22 @@ const FLEET_CLASSES: [FailureClass; 3] = [
 
 pub(super) fn check(detection: &mut Detection<'_>) {
     let mut all = detection.traffic.minutes.span.empty_history();
-    let mut without_objective = all.clone();
-    for (name, history) in &detection.endpoints {
-        add_history(&mut all, history);
-        let mut history = history.clone();
-        // An objective judges its own errors.
-        if detection.objectives_of(name).next().is_some() {
-            history
-                .iter_mut()
-                .for_each(|counts| counts.clear(Outcome::ServerError));
-        }
-        add_history(&mut without_objective, &history);
+    let mut with_objective = all.clone();
+    for (name, endpoint) in &detection.endpoints {
+        let has_objective = detection.objectives_of(name).next().is_some();
+        endpoint.add_to(if has_objective {
+            &mut with_objective
+        } else {
+            &mut all
+        });
     }
+    let mut without_objective = all.clone();
+    add_history(&mut all, &with_objective);
+    // An objective judges its own errors.
+    for counts in &mut with_objective {
+        counts.clear(Outcome::ServerError);
+    }
+    add_history(&mut without_objective, &with_objective);
     let limits = detection.context.limits;
     for class in &FLEET_CLASSES {
         let limit = match class.kind {
@@ -118,7 +122,7 @@ fn check_lasting_errors(detection: &mut Detection<'_>, periods: &[Period], limit
 fn check_drop(detection: &mut Detection<'_>) {
     let mut all = detection.traffic.minutes.span.empty_history();
     for history in detection.traffic.minutes.endpoints.values() {
-        add_history(&mut all, history);
+        history.add_to(&detection.traffic.minutes.span, &mut all);
     }
     let periods = detection.periods(&all, Outcomes::NONE);
     let recent = signals::window(&periods, 1.5, 0);

@@ -7,6 +7,8 @@ mod fleet;
 mod nodes;
 pub(crate) mod objectives;
 mod removed_endpoints;
+pub(crate) mod series_limit;
+mod served_endpoint;
 pub(crate) mod signals;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,11 +20,12 @@ use krakend_domain::{
 };
 use krakend_format::integer;
 
-use crate::classify::{FleetTraffic, History, Outcome, OutcomeCounts, Outcomes, Period};
+use crate::classify::{FleetTraffic, HISTORY_MINUTES, OutcomeCounts, Outcomes, Period};
 use crate::configuration::ServedOutlines;
 use crate::{ActiveAlarm, AlarmKind, EndpointName, FleetContext};
 pub use certificates::describe_validity;
 pub use nodes::SILENCE_TIMEOUT_MS;
+use served_endpoint::ServedEndpoint;
 use signals::Onset;
 
 /// A node whose last sample is older than this is late.
@@ -97,8 +100,7 @@ pub(crate) struct Detection<'a> {
     pub context: FleetContext<'a>,
     pub traffic: &'a FleetTraffic,
     pub served: ServedOutlines,
-    /// The served endpoints' histories, as the rules should see them.
-    pub endpoints: BTreeMap<&'a EndpointName, History>,
+    pub endpoints: BTreeMap<&'a EndpointName, ServedEndpoint<'a>>,
     /// Whether every running node has reported, so that missing requests mean something.
     has_all_samples: bool,
 }
@@ -142,7 +144,8 @@ pub fn had_traffic_before(state: &ClusterState, fleet: &FleetName, time_ms: Mill
 impl<'a> Detection<'a> {
     fn select_endpoints(&mut self) {
         let context = self.context;
-        let span = &self.traffic.minutes.span;
+        let traffic = self.traffic;
+        let span = &traffic.minutes.span;
         // Each recent version, with the time at which its successor replaced it.
         let mut replaced = Vec::new();
         for (successor, version) in context
@@ -158,7 +161,7 @@ impl<'a> Detection<'a> {
                 );
             }
         }
-        for (name, history) in &self.traffic.minutes.endpoints {
+        for (name, counted) in &traffic.minutes.endpoints {
             if !self.served.contains(name) {
                 continue;
             }
@@ -169,19 +172,16 @@ impl<'a> Detection<'a> {
                 .objectives_of(name)
                 .map(|objective| objective.bad.contains(&BadResponse::Abandoned));
             let is_long_polling = counts_abandoned.max() == Some(false);
-            let mut history = history.clone();
-            for (age, counts) in history.iter_mut().enumerate() {
-                // These 404s belong to `endpoints-gone`.
-                if lacking
-                    .is_some_and(|(_, until_ms)| span.start_ms(age) < until_ms + MAX_SAMPLE_AGE_MS)
-                {
-                    counts.clear(Outcome::ClientError);
-                }
-                if is_long_polling {
-                    counts.reclassify(Outcome::Abandoned, Outcome::Success, u64::MAX);
-                }
-            }
-            self.endpoints.insert(name, history);
+            let lacking_from_age = lacking.and_then(|(_, until_ms)| {
+                (0..HISTORY_MINUTES).find(|age| span.start_ms(*age) < until_ms + MAX_SAMPLE_AGE_MS)
+            });
+            let endpoint = ServedEndpoint {
+                span,
+                counted,
+                lacking_from_age,
+                is_long_polling,
+            };
+            self.endpoints.insert(name, endpoint);
         }
     }
 
@@ -305,8 +305,8 @@ impl<'a> Detection<'a> {
                 found.contains(*name)
             }
         });
-        let scored = selected.map(|(name, history)| {
-            let periods = self.periods(history, bad);
+        let scored = selected.map(|(name, endpoint)| {
+            let periods = self.periods(&endpoint.history(), bad);
             let recent = Period::sum(signals::window(&periods, 1.0, 0));
             let all = Period::sum(&periods);
             let excess = recent.bad as f64 - 0.9 * all.bad as f64 * recent.minutes / all.minutes;

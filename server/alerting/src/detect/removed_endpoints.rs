@@ -8,7 +8,7 @@ use krakend_format::integer;
 
 use super::fleet::CRITICAL_SHARE;
 use super::{Detection, signals};
-use crate::classify::{History, Outcome, Outcomes, Period, add_history};
+use crate::classify::{Outcome, OutcomeCounts, Outcomes, Period, SparseHistory};
 use crate::diagnose::version_cause;
 use crate::{AlarmKind, EndpointName, FleetContext};
 
@@ -20,13 +20,17 @@ pub(super) fn check(detection: &mut Detection<'_>) {
     let Some(fleet_limit) = context.limits.fleet_error_rate else {
         return;
     };
+    let span = &detection.traffic.minutes.span;
     let endpoints = &detection.traffic.minutes.endpoints;
-    let mut by_version = BTreeMap::<u64, (&VersionRecord, Vec<(&EndpointName, &History)>)>::new();
+    let mut by_version =
+        BTreeMap::<u64, (&VersionRecord, Vec<(&EndpointName, &SparseHistory)>)>::new();
     for (name, history) in endpoints.iter().filter(|(name, _)| !name.is_pseudo()) {
-        let is_missed = history[..LOOKBACK_PERIODS]
-            .iter()
-            .any(|counts| counts.sum(MISSED) > 0);
-        if is_missed && let Some(version) = removed_by(context, name, history) {
+        let is_missed = !history.is_flawless()
+            && history
+                .newest::<LOOKBACK_PERIODS>(span)
+                .iter()
+                .any(|counts| counts.sum(MISSED) > 0);
+        if is_missed && let Some(version) = removed_by(context, name, &history.expand(span)) {
             by_version
                 .entry(version.number)
                 .or_insert((version, Vec::new()))
@@ -34,9 +38,9 @@ pub(super) fn check(detection: &mut Detection<'_>) {
                 .push((name, history));
         }
     }
-    let sum = |histories: &mut dyn Iterator<Item = &History>| {
+    let sum = |histories: &mut dyn Iterator<Item = &SparseHistory>| {
         let mut sum = detection.traffic.minutes.span.empty_history();
-        histories.for_each(|history| add_history(&mut sum, history));
+        histories.for_each(|history| history.add_to(span, &mut sum));
         detection.periods(&sum[..LOOKBACK_PERIODS], MISSED)
     };
     let mut alarms = Vec::new();
@@ -74,7 +78,11 @@ pub(super) fn check(detection: &mut Detection<'_>) {
                     .unwrap_or(1.0)
                     .max(fleet_limit);
         let worst = removed.iter().max_by_key(|(_, history)| {
-            history.iter().map(|counts| counts.sum(MISSED)).sum::<u64>()
+            history
+                .expand(span)
+                .iter()
+                .map(|counts| counts.sum(MISSED))
+                .sum::<u64>()
         });
         let Some((EndpointName { method, path }, _)) = worst else {
             continue;
@@ -110,7 +118,7 @@ pub(super) fn check(detection: &mut Detection<'_>) {
 fn removed_by<'a>(
     context: FleetContext<'a>,
     name: &EndpointName,
-    history: &History,
+    history: &[OutcomeCounts],
 ) -> Option<&'a VersionRecord> {
     let serving = context.state.serving_version(context.fleet);
     let mut first_without = None;

@@ -153,7 +153,11 @@ impl<'a> Explainer<'a> {
             .iter()
             .map(|evidence| &evidence.source)
             .max_by_key(|source| weight(source))?;
-        let history = self.detection.endpoints.get(symptom.endpoint.as_ref()?)?;
+        let history = self
+            .detection
+            .endpoints
+            .get(symptom.endpoint.as_ref()?)?
+            .history();
         let failures: u64 = history[..2]
             .iter()
             .map(|counts| counts.sum(symptom.outcomes))

@@ -133,7 +133,10 @@ pub(super) fn from_statistics(
     let mut counts = HostCounts::new();
     for (name, history) in &detection.traffic.minutes.backends {
         let mut recent = OutcomeCounts::default();
-        history[..2].iter().for_each(|minute| recent += minute);
+        history
+            .newest::<2>(&detection.traffic.minutes.span)
+            .iter()
+            .for_each(|minute| recent += minute);
         if recent.sum(bad) == 0 {
             continue;
         }

@@ -23,6 +23,7 @@ mod compact;
 mod compact_sample;
 mod dense_bins;
 mod live;
+mod merge;
 mod merged;
 mod name_interner;
 mod pack;
@@ -43,6 +44,8 @@ use crate::{FleetName, Millis, NodeId};
 
 pub use compact_sample::CompactSample;
 pub use live::{LiveSample, LiveSeries, LiveStatisticsSnapshot};
+pub use merge::MAX_WINDOW_SERIES;
+pub(crate) use merge::SeriesLimit;
 pub use merged::MergedSeries;
 pub(crate) use packed::SeriesName;
 pub use packed::{PackedSeries, PackedWindow, SeriesKind, WindowHeader};

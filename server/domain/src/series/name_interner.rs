@@ -7,7 +7,7 @@ use super::packed::WindowWriter;
 use super::{OTHER_SERIES, PackedWindow, SeriesKind};
 
 /// Maximum number of interned names, over all kinds of series. Further series are summed as `(other)`.
-const MAX_NAMES: usize = 4_000;
+const MAX_NAMES: usize = 2 * super::MAX_WINDOW_SERIES;
 /// The memory overhead of a name, in addition to its text.
 const NAME_OVERHEAD_BYTES: usize = 100;
 

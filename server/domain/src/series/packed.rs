@@ -1,17 +1,12 @@
 //! The binary encoding of a window. Series are sorted by kind and names, each has counters and sketch bins, and integers are
 //! LEB128. Two windows merge in one pass, and a reader can skip series by their length prefixes.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 
-use super::OTHER_SERIES;
-use super::body::{BinLayout, merge_bodies, read_pairs};
+use super::body::{BinLayout, read_pairs};
 
 /// The first byte of an encoded window.
 const FORMAT_VERSION: u8 = 1;
-/// Maximum number of series of each kind in a window.
-const MAX_SERIES: usize = 2_000;
 
 /// The kind of subject that a series measures. The variant's index is the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -123,9 +118,15 @@ impl<'a> WindowReader<'a> {
         Some(taken)
     }
 
-    pub fn text(&mut self) -> Option<&'a str> {
+    /// Reads bytes that follow their length.
+    #[inline]
+    pub fn bytes(&mut self) -> Option<&'a [u8]> {
         let length = self.varint()?;
-        std::str::from_utf8(self.take(length)?).ok()
+        self.take(length)
+    }
+
+    pub fn text(&mut self) -> Option<&'a str> {
+        std::str::from_utf8(self.bytes()?).ok()
     }
 
     /// Reads the header and the number of series of a packed window.
@@ -211,6 +212,14 @@ impl WindowWriter {
         self.series.reserve(bytes);
     }
 
+    /// Appends a series whose first bytes, its kind and names, are encoded already.
+    pub fn push_encoded(&mut self, name: &[u8], body: &[u8]) {
+        self.count += 1;
+        self.series.extend_from_slice(name);
+        put_varint(&mut self.series, body.len() as u64);
+        self.series.extend_from_slice(body);
+    }
+
     pub fn push_series(&mut self, key: SeriesName<'_>, body: &[u8]) {
         self.count += 1;
         self.series.push(key.0 as u8);
@@ -287,110 +296,4 @@ impl PackedWindow {
         }
         writer.finish()
     }
-
-    /// Returns the sum of both windows. New series beyond the limit are summed as `(other)`, so that the totals stay correct.
-    pub fn merge(&self, other: &Self) -> Self {
-        let (a, b) = (self.header(), other.header());
-        let mut writer = WindowWriter::new(WindowHeader {
-            covered_ms: a.covered_ms + b.covered_ms,
-            cpu_ms: a.cpu_ms + b.cpu_ms,
-            memory_bytes: a.memory_bytes.max(b.memory_bytes),
-            connections: a.connections.max(b.connections),
-            restarts: a.restarts + b.restarts,
-        });
-        if self.exceeds_limit_with(other) {
-            self.merge_bounded(other, &mut writer);
-            return writer.finish();
-        }
-        writer.reserve(self.0.len() + other.0.len());
-        let (mut left, mut right) = (self.series().peekable(), other.series().peekable());
-        let mut body = Vec::new();
-        loop {
-            let order = match (left.peek(), right.peek()) {
-                (None, None) => return writer.finish(),
-                (Some(_), None) => std::cmp::Ordering::Less,
-                (None, Some(_)) => std::cmp::Ordering::Greater,
-                (Some(a), Some(b)) => a.key().cmp(&b.key()),
-            };
-            let a = left.next_if(|_| order.is_le());
-            let b = right.next_if(|_| order.is_ge());
-            match (a, b) {
-                (Some(a), Some(b)) => {
-                    body.clear();
-                    merge_bodies(a.body, b.body, &mut body);
-                    writer.push_series(a.key(), &body);
-                }
-                (Some(one), None) | (None, Some(one)) => writer.push_series(one.key(), one.body),
-                (None, None) => return writer.finish(),
-            }
-        }
-    }
-
-    /// Whether merging both windows would exceed `MAX_SERIES` for any kind.
-    pub(crate) fn exceeds_limit_with(&self, other: &Self) -> bool {
-        let counts =
-            |it: &Self| WindowReader(&it.0).header().map_or(0, |(_, count)| count) as usize;
-        // Fast path: if both windows together have at most `MAX_SERIES` series, their names need not be compared.
-        if counts(self) + counts(other) <= MAX_SERIES {
-            return false;
-        }
-        let mut names: BTreeMap<SeriesKind, std::collections::BTreeSet<_>> = BTreeMap::new();
-        for series in self.series().chain(other.series()) {
-            let of_kind = names.entry(series.kind).or_default();
-            of_kind.insert((series.first, series.second));
-        }
-        names.values().any(|names| names.len() > MAX_SERIES)
-    }
-
-    fn merge_bounded(&self, other: &Self, writer: &mut WindowWriter) {
-        let mut all = BTreeMap::new();
-        let mut counts: BTreeMap<SeriesKind, usize> = BTreeMap::new();
-        for series in self.series().chain(other.series()) {
-            let mut key = series.key();
-            let count = counts.entry(series.kind).or_default();
-            // Reserve the last of the `MAX_SERIES` slots for `(other)`, which sums the series that do not fit.
-            if !all.contains_key(&key) && *count + 1 >= MAX_SERIES {
-                key = (series.kind, OTHER_SERIES, OTHER_SERIES);
-            }
-            let is_new = add_body(&mut all, key, series.body);
-            *count += usize::from(is_new && key.1 != OTHER_SERIES);
-        }
-        for (key, body) in all {
-            writer.push_series(key, &body);
-        }
-    }
-
-    /// Returns a copy in which the endpoints and backends that `should_retain` rejects are summed as `(other)`.
-    pub(crate) fn retain_series(&self, should_retain: impl Fn(SeriesName<'_>) -> bool) -> Self {
-        let mut all = BTreeMap::new();
-        for series in self.series() {
-            let key = if series.kind == SeriesKind::Total || should_retain(series.key()) {
-                series.key()
-            } else {
-                (series.kind, OTHER_SERIES, OTHER_SERIES)
-            };
-            add_body(&mut all, key, series.body);
-        }
-        let mut writer = WindowWriter::new(self.header());
-        for (key, body) in all {
-            writer.push_series(key, &body);
-        }
-        writer.finish()
-    }
-}
-
-/// Merges `body` into the series `key`. Returns whether that series is new.
-fn add_body<'a>(
-    all: &mut BTreeMap<SeriesName<'a>, Vec<u8>>,
-    key: SeriesName<'a>,
-    body: &[u8],
-) -> bool {
-    let Some(existing) = all.get_mut(&key) else {
-        all.insert(key, body.to_vec());
-        return true;
-    };
-    let mut merged = Vec::new();
-    merge_bodies(existing, body, &mut merged);
-    *existing = merged;
-    false
 }

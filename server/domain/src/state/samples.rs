@@ -81,7 +81,10 @@ impl ApplyTransaction<'_> {
             {
                 match sums.entry(key) {
                     Entry::Vacant(entry) => drop(entry.insert(addition)),
-                    Entry::Occupied(mut sum) => drop(sum.insert(sum.get().merge(&addition))),
+                    Entry::Occupied(mut sum) => {
+                        let limit = self.state.series_limit(sum.key().tier);
+                        sum.insert(sum.get().merge_within(&addition, limit));
+                    }
                 }
             }
             self.add_live(&progress.fleet, start_ms, &packed);

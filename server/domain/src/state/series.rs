@@ -5,8 +5,8 @@
 use super::{ApplyTransaction, ClusterState};
 use crate::series::{
     FOLD_AFTER_MS, HOUR_MS, LIVE_WINDOW_MS, MAX_LATE_MINUTES, MINUTE_MS, PackedSeries,
-    PackedWindow, SeriesMeta, StoredWindowRef, TieredWindowKey, WindowHeader, WindowTier,
-    align_down, effective_start_ms, lower_bound,
+    PackedWindow, SeriesLimit, SeriesMeta, StoredWindowRef, TieredWindowKey, WindowHeader,
+    WindowTier, align_down, effective_start_ms, lower_bound,
 };
 use crate::{BUDGET_LEVEL, CommandError, CommandOutput, FleetName, Millis, NodeId, RecordKey};
 
@@ -93,7 +93,7 @@ impl ApplyTransaction<'_> {
 
     fn merge_series(&mut self, key: TieredWindowKey, addition: &PackedWindow) {
         let merged = match self.state.series(&key) {
-            Some(before) => before.merge(addition),
+            Some(before) => before.merge_within(addition, self.state.series_limit(key.tier)),
             None => addition.clone(),
         };
         self.put_series(key, merged);
@@ -101,7 +101,10 @@ impl ApplyTransaction<'_> {
 
     pub(super) fn put_series(&mut self, key: TieredWindowKey, window: PackedWindow) {
         self.state.series.insert(key.clone(), window);
-        self.mark_changed(RecordKey::Series(key));
+        // A fold puts a window for each node, which is too many for a linear search.
+        if self.put_windows.insert(key.clone()) {
+            self.mark_changed_unique(RecordKey::Series(key));
+        }
     }
 
     pub(super) fn drop_series(&mut self, key: TieredWindowKey) {
@@ -254,6 +257,29 @@ impl ClusterState {
     /// The rollup progress and the size limit of the statistics windows.
     pub fn series_meta(&self) -> &SeriesMeta {
         &self.series_meta
+    }
+
+    pub(super) fn series_limit(&self, tier: WindowTier) -> SeriesLimit {
+        SeriesLimit::of(tier, self.meta.feature_level)
+    }
+
+    /// The fleet's counters of all time: its total, and the minutes that have not been folded into that yet.
+    pub fn fleet_totals(&self, fleet: &FleetName) -> Option<PackedWindow> {
+        let limit = self.series_limit(WindowTier::FleetTotal);
+        let total = self.series(&TieredWindowKey::for_fleet(
+            WindowTier::FleetTotal,
+            0,
+            fleet,
+        ));
+        let minutes =
+            self.window_refs_from(WindowTier::FleetMinute, self.series_meta.folded_until_ms);
+        let minutes = minutes
+            .filter(|(key, _)| key.fleet == *fleet)
+            .map(|(_, window)| window.packed());
+        total
+            .into_iter()
+            .chain(minutes)
+            .reduce(|sum, minute| sum.merge_within(&minute, limit))
     }
 
     /// The address of a node's own metrics endpoint, as `host:port`.

@@ -49,9 +49,9 @@ impl ApplyTransaction<'_> {
         }
         // Queries merge unaggregated minutes into the all-time total, and count series over the limit as `(other)`. Store those
         // series as `(other)` now; otherwise they would take the freed slots, and the `(other)` counter would decrease.
-        let visible = open_minutes
-            .iter()
-            .fold(total.clone(), |sum, (_, it)| sum.merge(it));
+        let visible = open_minutes.iter().fold(total.clone(), |sum, (_, it)| {
+            sum.merge_within(it, self.state.series_limit(WindowTier::FleetTotal))
+        });
         let visible: BTreeSet<_> = visible.series().map(|series| series.key()).collect();
         for (key, window) in &open_minutes {
             if window
@@ -78,7 +78,9 @@ impl ClusterState {
     ) -> bool {
         let overflows = |tier, start_ms| {
             let window = self.series(&TieredWindowKey::for_fleet(tier, start_ms, fleet));
-            window.is_some_and(|window| total.exceeds_limit_with(&window))
+            window.is_some_and(|window| {
+                total.exceeds_limit_with(&window, self.series_limit(WindowTier::FleetTotal))
+            })
         };
         overflows(WindowTier::FleetMinute, minute)
             && !overflows(WindowTier::FleetHour, align_down(minute, HOUR_MS))

@@ -25,6 +25,8 @@ pub(super) struct ApplyTransaction<'a> {
     pub(super) entry_time_ms: Millis,
     events: Vec<ClusterEvent>,
     changed: Vec<RecordKey>,
+    /// The statistics windows that this entry has written.
+    pub(super) put_windows: std::collections::BTreeSet<crate::TieredWindowKey>,
     touched_topics: TopicSet,
     /// The caller-supplied part of the command's idempotency key, for the audit record.
     pub(super) idempotency_key: Option<String>,
@@ -45,6 +47,7 @@ impl<'a> ApplyTransaction<'a> {
             entry_time_ms: entry.time_ms,
             events: Vec::new(),
             changed: vec![RecordKey::Meta],
+            put_windows: Default::default(),
             touched_topics: TopicSet::default(),
             idempotency_key: None,
             caller: None,

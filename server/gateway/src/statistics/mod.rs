@@ -25,8 +25,9 @@ use table::SeriesTable;
 pub const NO_ROUTE: &str = "(no route)";
 /// The label under which all series beyond [`MAX_SERIES`] are counted.
 pub const OTHER: &str = "(other)";
-/// The maximum number of reported series, for endpoints and for backends separately.
-pub const MAX_SERIES: usize = 1_000;
+/// The maximum number of series in memory, for endpoints and for backends separately. Labels come from configurations, so only a
+/// fault reaches it. The limit of a sample is the node's.
+pub const MAX_SERIES: usize = 100_000;
 
 const METHODS: [&str; 9] = [
     "GET", "POST", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS", "TRACE", "CONNECT",

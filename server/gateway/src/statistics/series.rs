@@ -1,6 +1,5 @@
 //! A metric series, which accumulates one row of statistics until it is collected.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -15,23 +14,23 @@ pub type BackendSeries = MetricSeries<BackendStatistics>;
 /// A row of counters, identified by two labels such as endpoint and method.
 pub trait StatisticsRow: Sized {
     fn new(first_label: &str, second_label: &str) -> Self;
-    fn labels(&self) -> (&str, &str);
     fn is_empty(&self) -> bool;
 }
 
 /// The shared accumulator for one row. Callers hold on to it for as long as they may have something to record.
 #[derive(Debug)]
-pub struct MetricSeries<R>(Mutex<SeriesStorage<R>>);
+pub struct MetricSeries<R> {
+    first_label: Box<str>,
+    second_label: Box<str>,
+    interval: Mutex<OpenInterval<R>>,
+}
 
 #[derive(Debug)]
-enum SeriesStorage<R> {
-    Dedicated {
-        row: R,
-        /// The number of consecutive collections that found the row empty.
-        idle_intervals: u32,
-    },
-    /// The table has no free slot for this series, so its values are added to `(other)`.
-    Overflow(Arc<MetricSeries<R>>),
+struct OpenInterval<R> {
+    /// Allocated with the interval's first value, so that an idle series costs little more than its labels.
+    row: Option<Box<R>>,
+    /// The number of consecutive collections that found no row.
+    idle_intervals: u32,
 }
 
 /// How a backend's call ended.
@@ -46,44 +45,31 @@ pub enum BackendCallOutcome {
 
 impl<R: StatisticsRow> MetricSeries<R> {
     pub fn new(first_label: &str, second_label: &str) -> Self {
-        Self(Mutex::new(SeriesStorage::dedicated(
-            first_label,
-            second_label,
-        )))
-    }
-
-    pub fn overflowing_into(other: &Arc<Self>) -> Self {
-        Self(Mutex::new(SeriesStorage::Overflow(other.clone())))
+        Self {
+            first_label: first_label.into(),
+            second_label: second_label.into(),
+            interval: Mutex::new(OpenInterval {
+                row: None,
+                idle_intervals: 0,
+            }),
+        }
     }
 
     fn add(&self, update: impl FnOnce(&mut R)) {
-        match &mut *self.0.lock() {
-            SeriesStorage::Dedicated { row, .. } => update(row),
-            SeriesStorage::Overflow(other) => other.add(update),
-        }
+        let mut interval = self.interval.lock();
+        let new = || Box::new(R::new(&self.first_label, &self.second_label));
+        update(interval.row.get_or_insert_with(new));
     }
 
     /// Returns and resets the values recorded since the previous call. `None` if there are none.
     pub fn take(&self) -> Option<R> {
-        match &mut *self.0.lock() {
-            SeriesStorage::Dedicated {
-                row,
-                idle_intervals,
-            } if row.is_empty() => {
-                *idle_intervals += 1;
-                None
-            }
-            SeriesStorage::Dedicated {
-                row,
-                idle_intervals,
-            } => {
-                *idle_intervals = 0;
-                let (first_label, second_label) = row.labels();
-                let empty = R::new(first_label, second_label);
-                Some(std::mem::replace(row, empty))
-            }
-            SeriesStorage::Overflow(_) => None,
-        }
+        let mut interval = self.interval.lock();
+        let Some(row) = interval.row.take_if(|row| !row.is_empty()) else {
+            interval.idle_intervals += 1;
+            return None;
+        };
+        interval.idle_intervals = 0;
+        Some(*row)
     }
 
     /// Like [`Self::take`], without resetting the values.
@@ -91,57 +77,27 @@ impl<R: StatisticsRow> MetricSeries<R> {
     where
         R: Clone,
     {
-        match &*self.0.lock() {
-            SeriesStorage::Dedicated { row, .. } if !row.is_empty() => Some(row.clone()),
-            _ => None,
-        }
+        let interval = self.interval.lock();
+        interval
+            .row
+            .as_deref()
+            .filter(|row| !row.is_empty())
+            .cloned()
     }
 
     /// The labels under which the values are reported.
     pub fn labels(&self) -> (String, String) {
-        match &*self.0.lock() {
-            SeriesStorage::Dedicated { row, .. } => {
-                (row.labels().0.to_owned(), row.labels().1.to_owned())
-            }
-            SeriesStorage::Overflow(other) => other.labels(),
-        }
+        (self.first_label(), self.second_label.to_string())
     }
 
     pub fn first_label(&self) -> String {
-        match &*self.0.lock() {
-            SeriesStorage::Dedicated { row, .. } => row.labels().0.to_owned(),
-            SeriesStorage::Overflow(other) => other.first_label(),
-        }
+        self.first_label.to_string()
     }
 
-    pub fn has_slot(&self) -> bool {
-        matches!(*self.0.lock(), SeriesStorage::Dedicated { .. })
-    }
-
-    /// Gives the series its own row, so that it is counted under its own labels from now on.
-    pub fn assign_slot(&self, first_label: &str, second_label: &str) {
-        *self.0.lock() = SeriesStorage::dedicated(first_label, second_label);
-    }
-
-    /// Whether the series can be evicted without losing data: it has no row of its own, or has been empty for `min_intervals`
-    /// collections.
+    /// Whether the series has been empty for `min_intervals` collections, and so can be dropped without losing data.
     pub fn is_idle(&self, min_intervals: u32) -> bool {
-        match &*self.0.lock() {
-            SeriesStorage::Dedicated {
-                row,
-                idle_intervals,
-            } => row.is_empty() && *idle_intervals >= min_intervals,
-            SeriesStorage::Overflow(_) => true,
-        }
-    }
-}
-
-impl<R: StatisticsRow> SeriesStorage<R> {
-    fn dedicated(first_label: &str, second_label: &str) -> Self {
-        Self::Dedicated {
-            row: R::new(first_label, second_label),
-            idle_intervals: 0,
-        }
+        let interval = self.interval.lock();
+        interval.row.as_deref().is_none_or(R::is_empty) && interval.idle_intervals >= min_intervals
     }
 }
 
@@ -199,10 +155,6 @@ impl StatisticsRow for EndpointStatistics {
         }
     }
 
-    fn labels(&self) -> (&str, &str) {
-        (&self.endpoint, &self.method)
-    }
-
     fn is_empty(&self) -> bool {
         self.status.is_empty()
     }
@@ -218,10 +170,6 @@ impl StatisticsRow for BackendStatistics {
             timeouts: 0,
             latency: new_sketch(),
         }
-    }
-
-    fn labels(&self) -> (&str, &str) {
-        (&self.host, &self.url_pattern)
     }
 
     fn is_empty(&self) -> bool {

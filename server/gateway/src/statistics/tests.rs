@@ -55,25 +55,25 @@ fn a_timeout_counts_as_an_error_and_latencies_are_milliseconds() {
 #[test]
 fn series_are_bounded_and_nothing_is_lost_beyond_the_bound() {
     let statistics = GatewayStatistics::new();
-    for i in 0..1_500 {
+    for i in 0..MAX_SERIES + 500 {
         statistics.record_request(&format!("/e{i}"), "GET", 200, MS, 0);
     }
     let total = statistics.snapshot();
-    assert_eq!(total.endpoints.len(), MAX_SERIES);
+    assert_eq!(total.endpoints.len(), MAX_SERIES + 1);
     assert_eq!(
         total
             .endpoints
             .iter()
             .map(EndpointStatistics::requests)
             .sum::<u64>(),
-        1_500
+        MAX_SERIES as u64 + 500
     );
     let other = total
         .endpoints
         .iter()
         .find(|row| row.endpoint == OTHER)
         .unwrap();
-    assert_eq!(other.requests(), 501);
+    assert_eq!(other.requests(), 500);
 }
 
 #[test]
@@ -107,25 +107,15 @@ fn backends_of_former_configurations_make_room_for_new_ones() {
 }
 
 #[test]
-fn an_overflow_series_gets_a_freed_slot_without_another_lookup() {
+fn the_last_of_ten_thousand_backends_has_its_own_row_and_the_idle_ones_have_none() {
     let statistics = GatewayStatistics::new();
-    let hold = |name: &str| -> Vec<_> {
-        let names = (0..MAX_SERIES - 1).map(|index| format!("{name}{index}"));
-        names.map(|host| statistics.backend(&host, "/")).collect()
-    };
-    let former = hold("former");
-    let serving = hold("serving");
-    let count = || {
-        serving[0].record(BackendCallOutcome::Success, MS);
-        let interval = statistics.take_interval();
-        (calls(&interval, "serving0"), calls(&interval, OTHER))
-    };
-    for _ in 0..2 * MAX_IDLE_INTERVALS {
-        assert_eq!(count(), (0, 1), "a held series keeps its place");
-    }
-    drop(former);
-    assert_eq!(count(), (0, 1));
-    assert_eq!(count(), (1, 0));
+    let serving: Vec<_> = (0..10_000)
+        .map(|index| statistics.backend(&format!("host{index}"), "/"))
+        .collect();
+    serving[9_999].record(BackendCallOutcome::Success, MS);
+    let interval = statistics.take_interval();
+    assert_eq!(interval.backends.len(), 1);
+    assert_eq!(calls(&interval, "host9999"), 1);
 }
 
 #[test]

@@ -54,6 +54,9 @@ pub fn evaluate(context: &AlarmContext, view: &StateView) -> Vec<ActiveAlarm> {
     }
     found.extend(super::rollouts::replaced_failures(state, now));
     found.extend(super::changes::awaited_reviews(state));
+    for health in super::health::of_all_fleets(context, state) {
+        found.extend_from_slice(&health.notices);
+    }
     found.extend(license_problems(state, now));
     found.extend(failing_destinations(state, now));
     found

@@ -1,8 +1,6 @@
 //! Reports a serving version with features of KrakenD Enterprise that its gateways ignore. An earlier
 //! release may have stored it, or the fleet's gateways may have changed since its publication.
 
-use std::collections::BTreeMap;
-
 use krakend_alerting::{ActiveAlarm, AlarmKind};
 use krakend_domain::{ClusterState, Digest, FleetName, IncidentValue, VersionRecord};
 use krakend_gateway::{ServingEdition, ignored_features};
@@ -12,9 +10,9 @@ use crate::{
     publishing::{running_nodes, serving_edition},
 };
 
-/// Parses each fleet's serving version once.
+/// Parses a fleet's serving version once.
 #[derive(Debug, Default)]
-pub struct IgnoredFeatureMonitor(BTreeMap<FleetName, VersionScan>);
+pub struct IgnoredFeatureMonitor(Option<VersionScan>);
 
 #[derive(Debug)]
 struct VersionScan {
@@ -25,24 +23,15 @@ struct VersionScan {
 }
 
 impl IgnoredFeatureMonitor {
-    pub fn alarms(&mut self, state: &ClusterState) -> Vec<ActiveAlarm> {
-        let mut earlier = std::mem::take(&mut self.0);
-        let mut alarms = Vec::new();
-        for fleet in state.fleets().map(|fleet| &fleet.name) {
-            let Some(version) = state.version(fleet, state.serving_version(fleet)) else {
-                continue;
-            };
-            let edition = serving_edition(state, fleet);
-            let scan = match earlier.remove(fleet) {
-                Some(scan) if scan.digest == version.digest && scan.edition == edition => scan,
-                _ => VersionScan::new(version, edition),
-            };
-            if running_nodes(state, fleet).next().is_some() {
-                alarms.extend(scan.alarm(version));
-            }
-            self.0.insert(fleet.clone(), scan);
-        }
-        alarms
+    pub fn alarm(&mut self, state: &ClusterState, fleet: &FleetName) -> Option<ActiveAlarm> {
+        running_nodes(state, fleet).next()?;
+        let version = state.version(fleet, state.serving_version(fleet))?;
+        let edition = serving_edition(state, fleet);
+        self.0
+            .take_if(|scan| scan.digest != version.digest || scan.edition != edition);
+        self.0
+            .get_or_insert_with(|| VersionScan::new(version, edition))
+            .alarm(version)
     }
 }
 

@@ -9,6 +9,7 @@ pub mod ejected_hosts;
 mod empty_fleets;
 mod evidence;
 mod expiring_keys;
+mod fleet_health;
 pub mod health;
 mod ignored_features;
 mod node_certificates;

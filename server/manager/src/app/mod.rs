@@ -23,7 +23,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     advertise,
-    alarm_rules::{AlarmContext, collect_evidence, evaluate_rules, health::HealthCache},
+    alarm_rules::{
+        AlarmContext, collect_evidence, evaluate_rules,
+        health::{self, HealthCache},
+    },
     backups, clock,
     control::{self, ControlLoopContext},
     data_dir, dns,
@@ -102,6 +105,7 @@ fn spawn_tasks(app: &ManagerApp, ports: ManagerListeners) -> JoinSet<anyhow::Res
     ));
     tasks.spawn(control::drive_change_queues(app.nodes.clone()));
     tasks.spawn(control::maintain_access(app.nodes.clone()));
+    tasks.spawn(health::keep_fresh(api.alarms.clone(), stop()));
     tasks.spawn(collect_evidence(api.alarms.clone(), stop()));
     let alarm_context = api.alarms.clone();
     let alarms = Arc::new(move |view: &_| evaluate_rules(&alarm_context, view));
@@ -170,7 +174,9 @@ pub(crate) async fn open(
         provision: provision.clone(),
         stop: stop.clone(),
     });
+    let health = HealthCache::default();
     let control = Arc::new(ControlLoopContext {
+        alarm_cache_bytes: health.heap_bytes.clone(),
         settings: settings.clone(),
         group: group.clone(),
         gossip: gossip.clone(),
@@ -197,7 +203,7 @@ pub(crate) async fn open(
         nodes: nodes.clone(),
         licensing: licensing.clone(),
         metrics: metrics_collector.clone(),
-        health: HealthCache::default(),
+        health,
     });
     let api = Arc::new(ApiContext {
         settings,

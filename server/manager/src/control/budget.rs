@@ -1,5 +1,6 @@
 //! Keeps the state within its budget: proposes the budget, and the ticks that shrink the statistics.
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use krakend_domain::{BudgetObservation, ClusterState, Command, plan_budget};
@@ -32,11 +33,14 @@ impl BudgetPlanner {
         if self.next_plan.is_some_and(|next| started < next) {
             return commands;
         }
+        let cache_bytes = control.alarm_cache_bytes.load(Ordering::Relaxed)
+            + control.sessions.live_statistics.bytes();
         let observed = BudgetObservation {
             leader: control.settings.name.clone(),
             voters: control.group.voter_capacities(),
             configured_bytes: control.settings.statistics_max_bytes,
-            other_bytes: state.estimate_other_bytes(),
+            // The budget reserves memory for two states, but the caches exist once.
+            other_bytes: state.estimate_other_bytes() + cache_bytes / 2,
         };
         commands.extend(plan_budget(state, &observed));
         let interval = MIN_PLAN_INTERVAL.max(started.elapsed() * PLAN_INTERVAL_FACTOR);

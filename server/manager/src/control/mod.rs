@@ -18,7 +18,7 @@ mod statefulset;
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::{Duration, Instant},
 };
@@ -68,6 +68,8 @@ pub struct ControlLoopContext {
     pub gossip: GossipHandle,
     pub trust: Arc<CredentialStore>,
     pub sessions: Arc<SessionRegistry>,
+    /// The memory that the alarm rules retain.
+    pub alarm_cache_bytes: Arc<AtomicU64>,
     /// The SHA-256 of the first admin token, if the operator supplies it.
     pub admin_token: Option<krakend_domain::Digest>,
     /// Set once the admin token file exists or no longer needs to be written.

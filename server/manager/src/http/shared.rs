@@ -29,6 +29,8 @@ const MAX_SIGN_INS: usize = 500;
 /// The limits, caches and counters that all requests share.
 #[derive(Debug)]
 pub struct SharedHttpState {
+    /// One page of metrics is rendered at a time, which bounds their memory and their share of the processor.
+    pub scrapes: std::sync::Arc<tokio::sync::Mutex<()>>,
     pub writes: ConcurrencyLimit,
     pub blocking_reads: ConcurrencyLimit,
     pub streams: ConcurrencyLimit,
@@ -96,6 +98,7 @@ impl Default for SharedHttpState {
             token_lookups: ConcurrencyLimit::new(MAX_TOKEN_LOOKUPS),
             sign_ins: ConcurrencyLimit::new(MAX_SIGN_INS),
             undos: FleetLocks::default(),
+            scrapes: Arc::default(),
             issuers: IssuerCache::default(),
             request_log: RequestLog::default(),
             rate_limiter: RateLimiter::default(),

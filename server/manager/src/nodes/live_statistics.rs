@@ -45,6 +45,10 @@ impl LiveStatistics {
         }
     }
 
+    pub fn bytes(&self) -> u64 {
+        self.0.lock().as_ref().map_or(0, LiveSeries::bytes)
+    }
+
     /// Returns the ten-second steps needed to respond to `query`.
     pub fn steps(&self, query: &StatisticsQuery) -> Option<LiveStatisticsSnapshot> {
         self.0.lock().as_ref().map(|series| series.steps(query))

@@ -8,12 +8,13 @@ use std::{
 };
 
 use krakend_domain::{ClusterState, Digest, FleetName, VersionRecord};
-use krakend_gateway::MAX_SERIES;
 use krakend_proto::node as wire;
 use parking_lot::Mutex;
 
 use crate::endpoints::EndpointCache;
 
+/// Bounds the message that each session sends.
+const MAX_SENT_ENDPOINTS: usize = 10_000;
 /// Empty until the documents are parsed.
 type PendingList = Arc<OnceLock<wire::RemovedEndpoints>>;
 
@@ -79,7 +80,7 @@ fn list_removed(
         path: endpoint.path.clone(),
     });
     wire::RemovedEndpoints {
-        endpoints: endpoints.take(MAX_SERIES).collect(),
+        endpoints: endpoints.take(MAX_SENT_ENDPOINTS).collect(),
     }
 }
 

@@ -107,7 +107,7 @@ pub struct PartialSettings {
     #[arg(long, value_name = "ADDRESS")]
     #[serde(deserialize_with = "texts")]
     pub trusted_proxies: Option<Vec<String>>,
-    /// Timeouts between managers: lan (one site) or wan (several sites); must be the same on all managers [default: lan]
+    /// Timeouts between managers: lan (round trips up to 250 ms) or wan (up to 500 ms); must be the same on all managers [default: lan]
     #[arg(long, ignore_case = true)]
     #[serde(deserialize_with = "choice")]
     pub timers: Option<TimersProfile>,

@@ -230,3 +230,33 @@ fn a_label_beyond_the_bounds_is_refused_by_its_name() {
         assert!(is_explained, "{input}: {text}");
     }
 }
+
+#[test]
+fn a_proxys_password_is_refused_in_a_flag_and_repeated_in_no_message() {
+    let url = "http://site:hunter2@proxy:3128";
+    let from_environment = [("KRAKEND_NODE_MANAGER_PROXY", url)];
+    load(
+        PartialSettings::default(),
+        &from_environment,
+        "seed: manager-1",
+    )
+    .expect("accepted");
+    let flags = PartialSettings {
+        manager_proxy: Some(url.into()),
+        ..PartialSettings::default()
+    };
+    let as_flag = load(flags, &[], "seed: manager-1")
+        .err()
+        .expect("refused")
+        .to_string();
+    let wrong_scheme = load_error(
+        &[],
+        "seed: manager-1\nmanager_proxy: ftp://site:hunter2@proxy",
+    );
+    for message in [as_flag, wrong_scheme] {
+        assert!(
+            message.contains("manager_proxy") && !message.contains("hunter2"),
+            "{message}"
+        );
+    }
+}

@@ -4,6 +4,7 @@ mod boundary;
 mod convert;
 mod crashes;
 mod sampler;
+mod size_limit;
 mod spool;
 mod totals;
 

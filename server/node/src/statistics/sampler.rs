@@ -8,7 +8,7 @@ use tokio::sync::Mutex;
 use uuid::Uuid;
 
 use super::boundary::{interval, next_boundary};
-use super::{CrashCounter, SampleSpool, TrafficTotals, convert};
+use super::{CrashCounter, SampleSpool, TrafficTotals, convert, size_limit};
 use crate::applier::{OrderApplier, StablePeriodId};
 use crate::clock;
 use crate::runtime::GatewayRuntime;
@@ -134,6 +134,13 @@ impl StatisticsSampler {
         state.start_ms = end_ms.max(read_ms - read_ms % WINDOW_MS);
         if !(self.should_spool)() {
             return;
+        }
+        let summed = size_limit::fit(&mut sample);
+        if summed > 0 {
+            tracing::debug!(
+                "sample {} is too large: its {summed} least busy series count as (other)",
+                sample.seq
+            );
         }
         if let Err(error) = self.spool.put(state.stream, &sample, generation) {
             tracing::error!("statistics sample {} is lost: {error}", sample.seq);

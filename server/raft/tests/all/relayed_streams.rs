@@ -11,6 +11,9 @@ use uuid::Uuid;
 
 use crate::support::{TestManager, start_group, stop_all, wait_for_leader};
 
+/// The first byte of every message between managers.
+const CODEC_FORMAT: u8 = 1;
+
 /// Opens a stream as a manager with this id and store would, and returns the code of the rejection.
 async fn rejection(to: &TestManager, from: Uuid, store: Uuid, term: u64) -> Option<Code> {
     let bytes = |id: Uuid| Bytes::copy_from_slice(id.as_bytes());
@@ -25,7 +28,7 @@ async fn rejection(to: &TestManager, from: Uuid, store: Uuid, term: u64) -> Opti
     };
     let first = Envelope {
         handshake: Some(handshake),
-        payload: postcard::to_stdvec(&(term, Vec::<u8>::new()))
+        payload: postcard::to_extend(&(term, Vec::<u8>::new()), vec![CODEC_FORMAT])
             .expect("encoded")
             .into(),
     };

@@ -32,6 +32,11 @@ fn memory_limit_under(root: &Path) -> Option<u64> {
         for ancestor in Path::new(group.trim_start_matches('/')).ancestors() {
             let dir = root.join(mount).join(ancestor);
             limits.extend(files.iter().filter_map(|file| read_bytes(&dir.join(file))));
+            // On ECS the limit is that of the task, whose group a container does not see.
+            limits.extend(read_field(
+                &dir.join("memory.stat"),
+                "hierarchical_memory_limit ",
+            ));
         }
     }
     limits.into_iter().min()
@@ -43,10 +48,14 @@ fn read_bytes(file: &Path) -> Option<u64> {
 }
 
 fn read_kibibytes(file: &Path, label: &str) -> Option<u64> {
+    Some(read_field(file, label)? * 1024)
+}
+
+/// Returns the number that follows `label` at the start of a line.
+fn read_field(file: &Path, label: &str) -> Option<u64> {
     let text = fs::read_to_string(file).ok()?;
     let value = text.lines().find_map(|line| line.strip_prefix(label))?;
-    let kibibytes: u64 = value.trim().strip_suffix(" kB")?.parse().ok()?;
-    Some(kibibytes * 1024)
+    value.split_whitespace().next()?.parse().ok()
 }
 
 #[cfg(test)]
@@ -79,6 +88,22 @@ mod tests {
         assert_eq!(limit_of("max\n", "500\n"), Some(500));
         assert_eq!(limit_of("300\n", "500\n"), Some(300));
         assert_eq!(limit_of("max\n", "max\n"), Some(8_192_000));
+    }
+
+    #[test]
+    fn a_container_on_ecs_is_limited_by_its_task() {
+        let files = [
+            ("proc/self/cgroup", "4:memory:/ecs/task/container\n"),
+            (
+                "sys/fs/cgroup/memory/memory.limit_in_bytes",
+                "9223372036854771712\n",
+            ),
+            (
+                "sys/fs/cgroup/memory/memory.stat",
+                "cache 1\nhierarchical_memory_limit 800\nhierarchical_memsw_limit 900\n",
+            ),
+        ];
+        assert_eq!(limit_with(&files), Some(800));
     }
 
     #[test]

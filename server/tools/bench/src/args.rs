@@ -34,6 +34,8 @@ pub enum BenchCommand {
     Statistics(StatisticsArguments),
     /// A manager with a month of history beside release 0.2.0: memory, writes, restart and queries
     Storage(crate::storage::StorageArguments),
+    /// A hundred fleets and 2,000 simulated nodes on three managers of 1.5 GiB
+    Scale(crate::scale::ScaleArguments),
     /// Two years in compressed time: the size of every kind of record and of every directory
     Longevity(crate::longevity::LongevityArguments),
     /// Three managers with little memory and small disks take in more samples than their disks hold

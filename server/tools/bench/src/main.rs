@@ -15,6 +15,7 @@ async fn main() -> ExitCode {
         BenchCommand::Nodes(arguments) => krakend_bench::nodes::run(&arguments).await,
         BenchCommand::Statistics(arguments) => krakend_bench::statistics::run(&arguments),
         BenchCommand::Storage(arguments) => krakend_bench::storage::run(&arguments).await,
+        BenchCommand::Scale(arguments) => krakend_bench::scale::run(&arguments).await,
         BenchCommand::Longevity(arguments) => krakend_bench::longevity::run(&arguments).await,
         BenchCommand::Capacity(arguments) => krakend_bench::capacity::run(&arguments).await,
         BenchCommand::Bare(arguments) => krakend_bench::bare::serve(&arguments).await,

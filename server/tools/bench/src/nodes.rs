@@ -1,12 +1,13 @@
 //! The `nodes` benchmark, which runs simulated nodes against three real managers. Each node has its own identity (join token,
 //! certificate), TLS session and gossip socket, and sends heartbeats and statistics as `krakend-node` does. There is no gateway.
 
+pub(crate) mod fleet_observer;
 mod gossip_pool;
 mod key_changes;
 mod publishing;
 pub(crate) mod real_node;
 pub(crate) mod reporting_fleet;
-mod simulated_node;
+pub(crate) mod simulated_node;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -124,6 +125,9 @@ async fn measure(arguments: &NodesArguments, dir: &Path) -> Result<NodesReport> 
         samples: Arc::new(small_sample),
         backlog: SampleBacklog::of_minutes(backlog_minutes),
         total_backlog: total_backlog.clone(),
+        observer: Arc::default(),
+        is_aligned: false,
+        generation: 0,
     });
     let mut fleet = SimulatedFleet::start(nodes.collect(), pool.clone());
     wait_for_active(&mut managers, arguments.nodes, started).await?;

@@ -32,11 +32,53 @@ impl NodeTraffic {
     pub fn sample(&self, duration: Duration, rng: &mut StdRng) -> StatisticsSample {
         let total_weight: f64 = (1..=self.endpoints).map(|rank| 1.0 / f64::from(rank)).sum();
         let total_requests = self.requests_per_second * duration.as_secs_f64();
+        let requests_of = |rank: u32| {
+            let expected = total_requests / total_weight / f64::from(rank);
+            (rank, (expected + rng.random::<f64>()) as u64)
+        };
+        let requests: Vec<_> = (1..=self.endpoints).map(requests_of).collect();
+        self.sample_with(&requests, rng)
+    }
+
+    /// Like [`Self::sample`], but all requests go to `busy` endpoints, which are chosen by their popularity.
+    pub fn sample_of_busy(
+        &self,
+        busy: usize,
+        duration: Duration,
+        rng: &mut StdRng,
+    ) -> StatisticsSample {
+        let ranks: Vec<u32> = (1..=self.endpoints).collect();
+        let chosen = ranks.choose_multiple_weighted(rng, busy, |rank| 1.0 / f64::from(*rank));
+        let mut chosen: Vec<u32> = chosen.expect("the weights are positive").copied().collect();
+        chosen.sort_unstable();
+        let total_weight: f64 = chosen.iter().map(|rank| 1.0 / f64::from(*rank)).sum();
+        let requests_per_weight = self.requests_per_second * duration.as_secs_f64() / total_weight;
+        let requests_of = |rank: &u32| {
+            (
+                *rank,
+                (requests_per_weight / f64::from(*rank)).ceil() as u64,
+            )
+        };
+        self.sample_with(&Vec::from_iter(chosen.iter().map(requests_of)), rng)
+    }
+
+    /// Returns a configuration with the endpoints that the samples name.
+    pub fn document(&self, name: &str) -> serde_json::Value {
+        let endpoint = |rank| {
+            let name = self.first_name + rank;
+            let backend =
+                serde_json::json!({"host": [host(name)], "url_pattern": url_pattern(name)});
+            serde_json::json!({"endpoint": path(name), "backend": [backend]})
+        };
+        let endpoints: Vec<_> = (1..=self.endpoints).map(endpoint).collect();
+        serde_json::json!({"version": 3, "name": name, "endpoints": endpoints})
+    }
+
+    /// `requests_by_rank` has each endpoint's rank and number of requests.
+    fn sample_with(&self, requests_by_rank: &[(u32, u64)], rng: &mut StdRng) -> StatisticsSample {
         let mut endpoints = Vec::new();
         let mut backends = Vec::new();
-        for rank in 1..=self.endpoints {
-            let expected = total_requests / total_weight / f64::from(rank);
-            let requests = (expected + rng.random::<f64>()) as u64;
+        for &(rank, requests) in requests_by_rank {
             if requests == 0 {
                 continue;
             }
@@ -46,14 +88,14 @@ impl NodeTraffic {
             let name = self.first_name + rank;
             let median_ms = 5.0 + f64::from(rank % 100);
             endpoints.push(EndpointSample {
-                endpoint: format!("/v1/resource-{name:04}/{{id}}/items"),
+                endpoint: path(name),
                 method: "GET".into(),
                 status,
                 latency: latency(median_ms, requests, rng),
             });
             backends.push(BackendSample {
-                host: format!("http://service-{}.example.org:8000", name % 20),
-                url_pattern: format!("/resource-{name:04}/{{id}}"),
+                host: host(name),
+                url_pattern: url_pattern(name),
                 calls: requests,
                 errors: failures,
                 timeouts: 0,
@@ -74,6 +116,18 @@ impl NodeTraffic {
     }
 }
 
+fn path(name: u32) -> String {
+    format!("/v1/resource-{name:04}/{{id}}/items")
+}
+
+fn host(name: u32) -> String {
+    format!("http://service-{}.example.org:8000", name % 20)
+}
+
+fn url_pattern(name: u32) -> String {
+    format!("/resource-{name:04}/{{id}}")
+}
+
 /// Samples that are generated once, because generating one takes longer than applying it.
 #[derive(Debug)]
 pub struct SamplePool(Vec<StatisticsSample>);
@@ -82,6 +136,14 @@ impl SamplePool {
     pub fn new(traffic: NodeTraffic, duration: Duration) -> Self {
         let mut rng = StdRng::seed_from_u64(duration.as_secs());
         let samples = (0..POOL_SIZE).map(|_| traffic.sample(duration, &mut rng));
+        Self(samples.collect())
+    }
+
+    /// Like [`Self::new`], with [`NodeTraffic::sample_of_busy`].
+    pub fn of_busy(traffic: NodeTraffic, busy: usize, duration: Duration) -> Self {
+        let mut rng = StdRng::seed_from_u64(duration.as_secs());
+        // More samples than the nodes of a fleet send in a minute, so that all endpoints occur.
+        let samples = (0..4 * POOL_SIZE).map(|_| traffic.sample_of_busy(busy, duration, &mut rng));
         Self(samples.collect())
     }
 

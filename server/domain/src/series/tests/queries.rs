@@ -218,19 +218,19 @@ fn series_beyond_the_limit_are_summed_as_other() {
             restarts: 0,
         })
     };
-    let merged = rows(0, 1_500)
-        .merge(&rows(1_000, 2_600))
-        .merge(&rows(2_000, 3_000));
+    let merged = rows(0, 15_000)
+        .merge(&rows(10_000, 26_000))
+        .merge(&rows(20_000, 30_000));
     let endpoints: Vec<_> = merged
         .series()
         .filter(|it| it.kind == SeriesKind::Endpoint)
         .collect();
-    assert_eq!(endpoints.len(), 2_000);
+    assert_eq!(endpoints.len(), 20_000);
     let mut sum = MergedSeries::default();
     for series in &endpoints {
         sum.add(series);
     }
-    assert_eq!((sum.requests(), sum.latency_count()), (4_100, 4_100));
+    assert_eq!((sum.requests(), sum.latency_count()), (41_000, 41_000));
     assert!(endpoints.iter().any(|it| it.first == OTHER_SERIES));
     assert_eq!(
         merged

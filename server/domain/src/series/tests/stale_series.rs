@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use super::*;
 
 const DAY_MS: u64 = 24 * HOUR_MS;
+/// The last level at which a total holds 2,000 endpoints. The rules are the same for the later, larger limit.
+const SMALL_TOTAL_LEVEL: u32 = 13;
 
 fn numbered_endpoints(prefix: &str, count: u64, requests: u64) -> Vec<EndpointSample> {
     let names = (0..count).map(|index| format!("/{prefix}/{index}"));
@@ -19,9 +21,10 @@ fn total(group: &TestCluster) -> PackedWindow {
 
 /// Requests by endpoint as `/metrics` shows them: the total, and the minutes that are not in it yet.
 fn exported_counts(group: &TestCluster) -> BTreeMap<String, u64> {
-    let folded = group.state.series_meta().folded_until_ms;
-    let open = group.state.windows_from(WindowTier::FleetMinute, folded);
-    let all = open.fold(total(group), |sum, (_, minute)| sum.merge(&minute));
+    let all = group
+        .state
+        .fleet_totals(&FleetName::default_fleet())
+        .unwrap_or_default();
     let rows = all
         .series()
         .filter(|series| series.kind == SeriesKind::Endpoint);
@@ -67,30 +70,39 @@ fn idle(group: &mut TestCluster, ms: u64) {
 }
 
 /// A fleet whose total is nearly at the series limit. All endpoints but one have had no requests for `silent_ms`.
-fn with_full_total(silent_ms: u64) -> TestCluster {
-    let mut group = TestCluster::bootstrapped();
-    record_and_tick(&mut group, MINUTE_MS, numbered_endpoints("old", 1_995, 2));
+fn with_full_total(level: u32, endpoints: u64, silent_ms: u64) -> TestCluster {
+    let mut group = TestCluster::at_level(level);
+    record_and_tick(
+        &mut group,
+        MINUTE_MS,
+        numbered_endpoints("old", endpoints, 2),
+    );
     idle(&mut group, silent_ms);
     group
 }
 
 #[test]
 fn names_that_no_window_has_any_more_give_way_to_new_ones() {
-    let mut group = with_full_total(30 * DAY_MS + 2 * HOUR_MS);
-    assert_eq!(exported_counts(&group).len(), 1_995);
+    assert_stale_names_give_way(SMALL_TOTAL_LEVEL, 1_995);
+    assert_stale_names_give_way(SMALL_TOTAL_LEVEL + 1, 19_995);
+}
+
+fn assert_stale_names_give_way(level: u32, endpoints: u64) {
+    let mut group = with_full_total(level, endpoints, 30 * DAY_MS + 2 * HOUR_MS);
+    assert_eq!(exported_counts(&group).len() as u64, endpoints);
     for _ in 0..10 {
         record_and_tick(&mut group, MINUTE_MS, numbered_endpoints("new", 10, 1_000));
     }
     let remaining = exported_counts(&group);
     assert_eq!(remaining.len(), 12, "{remaining:?}");
     assert!(remaining["/old/0"] > 100 && remaining["/new/9"] >= 5_000);
-    assert!(remaining[OTHER_SERIES] >= 2 * 1_994);
+    assert!(remaining[OTHER_SERIES] >= 2 * (endpoints - 1));
     group.assert_round_trip();
 }
 
 #[test]
 fn series_that_are_still_in_a_window_are_not_evicted() {
-    let mut group = with_full_total(29 * DAY_MS);
+    let mut group = with_full_total(SMALL_TOTAL_LEVEL, 1_995, 29 * DAY_MS);
     let mut scans = 0;
     for _ in 0..65 {
         let next = group.state.series_meta().folded_until_ms;
@@ -110,7 +122,7 @@ fn series_that_are_still_in_a_window_are_not_evicted() {
 
 #[test]
 fn under_a_tight_size_limit_a_few_idle_hours_do_not_make_a_series_stale() {
-    let mut group = TestCluster::bootstrapped();
+    let mut group = TestCluster::at_level(SMALL_TOTAL_LEVEL);
     group.apply(Command::SetStatisticsLimit {
         max_bytes: MIN_STATISTICS_BYTES,
         by: "manager-1".into(),

@@ -1,13 +1,13 @@
 //! Fleets: named sets of nodes that share one configuration.
 
-use krakend_alerting::RollbackAdvice;
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use axum::{
     extract::{Path, Query, State},
     http::{HeaderMap, StatusCode},
     response::{IntoResponse, Response},
 };
+use krakend_alerting::RollbackAdvice;
 use krakend_api as api;
 use krakend_domain::{
     ClusterState, Command, CommandError, CommandOutput, FleetName, FleetRecord, GatewayKind,
@@ -47,13 +47,13 @@ pub async fn list(
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let view = read_state(&api, &read, &[WatchTopic::Fleets, WatchTopic::Nodes]).await?;
-    let advice = health::rollback_advice(&api.alarms, &view.state);
+    health::warm_up(&api.alarms).await;
     Ok(json_response(
         &view,
         page(
             &view.state,
             |fleet| caller.sees_fleet(fleet),
-            &advice,
+            |fleet| health::of_fleet(&api.alarms, &view.state, fleet).rollback_advice,
             &query,
         ),
     ))
@@ -74,11 +74,10 @@ pub async fn show(
 ) -> Result<Response, ApiError> {
     let name = parse_fleet_name(&fleet)?;
     let view = read_state(&api, &read, &[WatchTopic::Fleets, WatchTopic::Nodes]).await?;
-    let advice = health::rollback_advice(&api.alarms, &view.state);
     let mut found = page(
         &view.state,
         |fleet| *fleet == name,
-        &advice,
+        |fleet| health::of_fleet(&api.alarms, &view.state, fleet).rollback_advice,
         &IdCursorQuery::default(),
     );
     let fleet = found
@@ -97,21 +96,22 @@ pub async fn show(
 fn page(
     state: &ClusterState,
     is_visible: impl Fn(&FleetName) -> bool,
-    advice: &BTreeMap<FleetName, RollbackAdvice>,
+    rollback_advice: impl Fn(&FleetName) -> RollbackAdvice,
     query: &IdCursorQuery<String>,
 ) -> api::FleetList {
     let visible = state.fleets().filter(|fleet| is_visible(&fleet.name));
     let (page, next_cursor) = query.page(visible, |fleet| fleet.name.to_string());
-    let fleets = page.into_iter().map(|fleet| api::Fleet {
-        // The advice is cached and may be a second old.
-        roll_back_to: match state.serving_version(&fleet.name) {
-            serving if serving != fleet.newest => Some(serving),
-            _ => advice.get(&fleet.name).and_then(|advice| advice.target),
-        },
-        serves_well: advice
-            .get(&fleet.name)
-            .is_some_and(|advice| advice.serves_well),
-        ..to_api_fleet(state, fleet)
+    let fleets = page.into_iter().map(|fleet| {
+        // The advice is cached, and may be some seconds old.
+        let advice = rollback_advice(&fleet.name);
+        api::Fleet {
+            roll_back_to: match state.serving_version(&fleet.name) {
+                serving if serving != fleet.newest => Some(serving),
+                _ => advice.target,
+            },
+            serves_well: advice.serves_well,
+            ..to_api_fleet(state, fleet)
+        }
     });
     api::FleetList {
         fleets: fleets.collect(),
@@ -250,7 +250,12 @@ mod tests {
         loop {
             let uri = path.parse().expect("a URI");
             let query = Query::<IdCursorQuery<String>>::try_from_uri(&uri).expect("a query");
-            let page = page(&group.state, |_| true, &BTreeMap::new(), &query);
+            let page = page(
+                &group.state,
+                |_| true,
+                |_| RollbackAdvice::default(),
+                &query,
+            );
             let names = page.fleets.into_iter().map(|it| it.name);
             pages.push(names.collect::<Vec<_>>());
             let Some(next) = page.next_cursor else { break };

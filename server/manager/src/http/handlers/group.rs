@@ -125,9 +125,10 @@ pub async fn status(
 ) -> Result<Response, ApiError> {
     let view = read_state(&api, &read, &STATUS_TOPICS).await?;
     // Fetching the leader's metrics also refreshes the managers' alarms.
-    let (observed, _) = tokio::join!(
+    let (observed, ..) = tokio::join!(
         observed_status(&api),
-        group_metrics::current_metrics(&api.metrics)
+        group_metrics::current_metrics(&api.metrics),
+        alarm_rules::health::warm_up(&api.alarms)
     );
     let body = group_status(&api, &caller, &view, &observed);
     Ok(json_response(&view, body))

@@ -73,7 +73,6 @@ pub async fn list(
             && query
                 .state
                 .is_none_or(|state| to_api::node_state(node.state) == state)
-            && fleet.as_ref().is_none_or(|fleet| node.fleet == *fleet)
             && text
                 .as_ref()
                 .is_none_or(|text| contains_text(&view.state, node, text))
@@ -82,7 +81,11 @@ pub async fn list(
                 .as_ref()
                 .is_none_or(|wanted| has_labels(&view.state, node.id, wanted))
     };
-    let records = view.state.nodes().filter(wanted).take(limit + 1);
+    let candidates: Vec<_> = match &fleet {
+        Some(fleet) => view.state.nodes_of(fleet).collect(),
+        None => view.state.nodes().collect(),
+    };
+    let records = candidates.into_iter().filter(wanted).take(limit + 1);
     let mut nodes = to_api::nodes(&api, &view.state, records);
     let more = nodes.len() > limit;
     nodes.truncate(limit);

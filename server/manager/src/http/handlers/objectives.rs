@@ -68,8 +68,8 @@ fn unmatched(
     objective: &Objective,
 ) -> Vec<String> {
     let serving = state.version(fleet, state.serving_version(fleet));
-    let outline =
-        serving.and_then(|version| health::with_endpoints(&api.alarms, |cache| cache.get(version)));
+    let outline = serving
+        .and_then(|version| health::with_endpoints(&api.alarms, fleet, |cache| cache.get(version)));
     unmatched_patterns(objective, outline.as_deref())
 }
 

@@ -1,11 +1,11 @@
 //! Exports the fleets' traffic as monotonic counters and histograms. Every manager reports the same values, so queries should
 //! take the `max` across managers.
 
+use std::cmp::Reverse;
 use std::fmt::{self, Write};
 
 use krakend_domain::{
-    ClusterState, FleetName, FleetRecord, MergedSeries, PackedSeries, PackedWindow, SeriesKind,
-    TieredWindowKey, WindowTier,
+    ClusterState, FleetName, MergedSeries, PackedSeries, PackedWindow, SeriesKind,
 };
 use prometheus_client::{
     collector::Collector,
@@ -15,11 +15,11 @@ use prometheus_client::{
 };
 
 use super::objective_metrics::{self, ObjectiveTotals};
+use super::series_shares::fair_shares;
 use crate::alarm_rules::ejected_hosts;
 
-/// Maximum number of endpoints and backends that are exported, across all fleets.
-const MAX_SERIES: usize = 10_000;
-
+/// Maximum number of endpoints and backends on a page of all fleets.
+pub const MAX_SHARED_SERIES: usize = 10_000;
 const PREFIX: &str = "krakend_cluster";
 
 type Labels = Vec<(&'static str, String)>;
@@ -46,6 +46,7 @@ struct FleetTotals {
     backends: Vec<LabelledSeries>,
     counts_timeouts: bool,
     objectives: Vec<ObjectiveTotals>,
+    omitted_series: usize,
 }
 
 #[derive(Debug)]
@@ -55,12 +56,17 @@ struct LabelledSeries {
 }
 
 /// Adds the fleet metrics to an OpenMetrics page, before its closing `# EOF`.
-pub fn append(page: &mut String, state: &ClusterState, is_visible: &dyn Fn(&FleetName) -> bool) {
+pub fn append(
+    page: &mut String,
+    state: &ClusterState,
+    is_visible: &dyn Fn(&FleetName) -> bool,
+    max_series: usize,
+) {
     let end = "# EOF\n";
     if page.ends_with(end) {
         page.truncate(page.len() - end.len());
     }
-    let collector = FleetCollector::from_state(state, is_visible);
+    let collector = FleetCollector::from_state(state, is_visible, max_series);
     // Writing into a string cannot fail.
     let _ = collector.write_summaries(page);
     let mut registry = Registry::with_prefix(PREFIX);
@@ -68,46 +74,39 @@ pub fn append(page: &mut String, state: &ClusterState, is_visible: &dyn Fn(&Flee
     let _ = encode(page, &registry);
 }
 
-/// Sums the fleet's running total and the minute windows that have not been folded into it yet.
+/// Decodes a fleet's counters, with those of its `share` busiest endpoints and backends.
 fn fleet_totals(
     state: &ClusterState,
-    fleet: &FleetRecord,
-    remaining_series: &mut usize,
-) -> Option<FleetTotals> {
-    let key = TieredWindowKey::for_fleet(WindowTier::FleetTotal, 0, &fleet.name);
-    let folded = state.series_meta().folded_until_ms;
-    let minutes = state.windows_from(WindowTier::FleetMinute, folded);
-    let minutes = minutes.filter(|(key, _)| key.fleet == fleet.name);
-    let mut all = state.series(&key);
-    for (_, minute) in minutes {
-        all = Some(match all {
-            Some(before) => before.merge(&minute),
-            None => minute,
-        });
-    }
-    let all: PackedWindow = all?;
+    fleet: &FleetName,
+    all: &PackedWindow,
+    share: usize,
+) -> FleetTotals {
     let header = all.header();
     let mut out = FleetTotals {
-        labels: vec![("fleet", fleet.name.to_string())],
+        labels: vec![("fleet", fleet.to_string())],
         restarts: header.restarts,
         cpu_ms: header.cpu_ms,
         total: MergedSeries::default(),
         endpoints: Vec::new(),
         backends: Vec::new(),
-        counts_timeouts: state.counts_timeouts(&fleet.name),
-        objectives: ObjectiveTotals::of_fleet(state, &fleet.name, &all),
+        counts_timeouts: state.counts_timeouts(fleet),
+        objectives: ObjectiveTotals::of_fleet(state, fleet, all),
+        omitted_series: 0,
     };
-    for cells in all.series() {
+    let mut series: Vec<_> = all.series().collect();
+    // The total is the first series, and needs no share.
+    let exported = series.len().min(share.saturating_add(1));
+    out.omitted_series = series.len() - exported;
+    if out.omitted_series > 0 {
+        series[1..].sort_by_cached_key(|series| Reverse(series.traffic()));
+    }
+    for cells in &series[..exported] {
         let mut merged = MergedSeries::default();
-        merged.add(&cells);
+        merged.add(cells);
         if cells.kind == SeriesKind::Total {
             out.total = merged;
             continue;
         }
-        if *remaining_series == 0 {
-            continue;
-        }
-        *remaining_series -= 1;
         let (list, first, second) = match cells.kind {
             SeriesKind::Endpoint => (&mut out.endpoints, "endpoint", "method"),
             _ => (&mut out.backends, "host", "url_pattern"),
@@ -116,7 +115,7 @@ fn fleet_totals(
         labels.extend([(first, cells.first.into()), (second, cells.second.into())]);
         list.push(LabelledSeries { labels, merged });
     }
-    Some(out)
+    out
 }
 
 impl Collector for FleetCollector {
@@ -133,10 +132,25 @@ impl Collector for FleetCollector {
 }
 
 impl FleetCollector {
-    fn from_state(state: &ClusterState, is_visible: &dyn Fn(&FleetName) -> bool) -> Self {
-        let mut remaining_series = MAX_SERIES;
-        let fleets = state.fleets().filter(|fleet| is_visible(&fleet.name));
-        let fleets = fleets.filter_map(|fleet| fleet_totals(state, fleet, &mut remaining_series));
+    fn from_state(
+        state: &ClusterState,
+        is_visible: &dyn Fn(&FleetName) -> bool,
+        max_series: usize,
+    ) -> Self {
+        let visible = state
+            .fleets()
+            .map(|fleet| &fleet.name)
+            .filter(|fleet| is_visible(fleet));
+        let windows: Vec<_> = visible
+            .filter_map(|fleet| Some((fleet, state.fleet_totals(fleet)?)))
+            .collect();
+        let wanted: Vec<_> = windows
+            .iter()
+            .map(|(_, window)| window.series().skip(1).count())
+            .collect();
+        let shared = windows.iter().zip(fair_shares(&wanted, max_series));
+        let fleets =
+            shared.map(|((fleet, window), share)| fleet_totals(state, fleet, window, share));
         let mut ejections = Vec::new();
         for (fleet, hosts) in ejected_hosts::by_fleet(state) {
             if !is_visible(fleet) {
@@ -181,6 +195,14 @@ impl FleetCollector {
         let help = "Processor time of nodes and gateways.";
         encode_counters(encoder, "fleet_cpu_seconds", help, seconds)?;
 
+        let help = "Endpoints and backends that this page has no room for; `?fleet=` has them all.";
+        let mut family =
+            encoder.encode_descriptor("fleet_series_omitted", help, None, MetricType::Gauge)?;
+        for fleet in fleets() {
+            family
+                .encode_family(&fleet.labels)?
+                .encode_gauge(&fleet.omitted_series)?;
+        }
         let name = "fleet_request_duration_seconds";
         let help = "From a request's head to the end of its answer, within 1 %.";
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
@@ -351,12 +373,26 @@ mod tests {
     use crate::test_support::{START, TestGroup};
 
     #[test]
+    fn a_page_without_room_has_the_busiest_series_and_counts_the_others() {
+        let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
+        group.record_sample(1, START - START % MINUTE_MS, 10);
+        let mut page = String::new();
+        append(&mut page, &group.state, &|_| true, 1);
+        assert!(page.contains("endpoint_requests_total{"), "{page}");
+        assert!(!page.contains("backend_calls_total{"), "{page}");
+        assert!(
+            page.contains("fleet_series_omitted{fleet=\"default\"} 1"),
+            "{page}"
+        );
+    }
+
+    #[test]
     fn time_outs_have_a_counter_only_where_a_gateway_counts_them() {
         for (gateway, counted) in [(GatewayKind::Krakend, false), (GatewayKind::Embedded, true)] {
             let mut group = TestGroup::bootstrapped(gateway);
             group.record_sample(1, START - START % MINUTE_MS, 10);
             let mut page = String::new();
-            append(&mut page, &group.state, &|_| true);
+            append(&mut page, &group.state, &|_| true, MAX_SHARED_SERIES);
             assert!(page.contains("backend_errors_total{"), "{page}");
             assert_eq!(page.contains("backend_timeouts_total{"), counted, "{page}");
         }

@@ -4,57 +4,102 @@ pub mod fleet_metrics;
 mod objective_metrics;
 pub mod raft_metrics;
 mod rollout_metrics;
+mod series_shares;
 
 use std::sync::{Arc, atomic::Ordering};
 
 use axum::{
     Extension,
-    extract::State,
+    extract::{Query, State},
     http::header,
     response::{IntoResponse, Response},
 };
-use krakend_domain::{FleetName, LicenseState, NodeState};
+use krakend_domain::{CommandError, FleetName, LicenseState, NodeState};
 use krakend_raft::StateView;
 use prometheus_client::{
     encoding::text::encode,
     metrics::{counter::Counter, family::Family, gauge::Gauge},
     registry::Registry,
 };
+use serde::Deserialize;
+use utoipa::IntoParams;
 
-use super::{ApiContext, auth::caller::ApiCaller};
+use super::{
+    ApiContext, auth::caller::ApiCaller, handlers::configuration::parse_fleet_name,
+    problem::ApiError,
+};
 use crate::clock;
 
 const PREFIX: &str = "krakend_cluster";
+
+/// Query parameters for a scrape.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct MetricsQuery {
+    /// Only this fleet's metrics, with all of its endpoints and backends
+    #[param(pattern = "^[a-z][a-z0-9-]{0,62}$")]
+    fleet: Option<String>,
+}
 
 /// Get Prometheus metrics
 #[utoipa::path(
     get,
     path = "/metrics",
     operation_id = "get_metrics",
-    responses((status = 200, body = String, content_type = "application/openmetrics-text", description = "metrics")),
+    params(MetricsQuery),
+    responses((status = 200, body = String, content_type = "application/openmetrics-text", description = "metrics"), (status = 404)),
 )]
 pub async fn metrics(
     State(api): State<Arc<ApiContext>>,
     caller: Option<Extension<ApiCaller>>,
-) -> Response {
-    let is_visible = |fleet: &FleetName| {
-        caller
+    Query(query): Query<MetricsQuery>,
+) -> Result<Response, ApiError> {
+    let caller = caller.map(|Extension(caller)| caller);
+    let fleet = query.fleet.as_deref().map(parse_fleet_name).transpose()?;
+    if let Some(fleet) = &fleet {
+        let is_visible = caller
             .as_ref()
-            .is_none_or(|caller| caller.sees_fleet(fleet))
+            .is_none_or(|caller| caller.sees_fleet(fleet));
+        if !is_visible || api.group.inspect(|state| state.fleet(fleet).is_none()) {
+            return Err(CommandError::NoSuchFleet(fleet.clone()).into());
+        }
+    }
+    // A page of many fleets takes long, and this thread also serves the probes.
+    let turn = api.shared.scrapes.clone().lock_owned().await;
+    let rendering = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        render(&api, caller.as_ref(), fleet.as_ref())
+    });
+    let text = rendering
+        .await
+        .unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
+    let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+    Ok(([(header::CONTENT_TYPE, content_type)], text).into_response())
+}
+
+fn render(api: &ApiContext, caller: Option<&ApiCaller>, only_fleet: Option<&FleetName>) -> String {
+    let is_visible = |fleet: &FleetName| {
+        only_fleet.is_none_or(|only| only == fleet)
+            && caller.is_none_or(|caller| caller.sees_fleet(fleet))
     };
     let state = api.group.stale().state;
     // The group's own metrics count the nodes and the writes of all fleets.
-    let mut registry = match &caller {
-        Some(caller) if caller.is_isolated => Registry::with_prefix(PREFIX),
-        _ => group_registry(&api),
+    let has_group_metrics = only_fleet.is_none() && caller.is_none_or(|caller| !caller.is_isolated);
+    let mut registry = if has_group_metrics {
+        group_registry(api)
+    } else {
+        Registry::with_prefix(PREFIX)
     };
     rollout_metrics::register(&state, &is_visible, &mut registry);
     let mut text = String::new();
     // Writing into a string cannot fail.
     let _ = encode(&mut text, &registry);
-    fleet_metrics::append(&mut text, &state, &is_visible);
-    let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-    ([(header::CONTENT_TYPE, content_type)], text).into_response()
+    let max_series = match only_fleet {
+        Some(_) => usize::MAX,
+        None => fleet_metrics::MAX_SHARED_SERIES,
+    };
+    fleet_metrics::append(&mut text, &state, &is_visible, max_series);
+    text
 }
 
 /// The name, help text and value of each counter.

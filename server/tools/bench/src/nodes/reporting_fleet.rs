@@ -44,6 +44,9 @@ impl ReportingFleet {
                 samples: samples.clone(),
                 backlog,
                 total_backlog: total_backlog.clone(),
+                observer: Arc::default(),
+                is_aligned: false,
+                generation: 0,
             };
             tasks.spawn(node.run(None));
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use krakend_domain::{EndpointSample, LatencySketch, MINUTE_MS, StatisticsSample};
+use krakend_domain::{EndpointSample, LatencySketch, MINUTE_MS, NodeCapability, StatisticsSample};
 use krakend_proto::encode_sample;
 use krakend_proto::join::{DirectDialer, JoinToken, ManagerConnection, connect, enrolment_tls};
 use krakend_proto::node::manager_message::Message as InboundMessage;
@@ -17,9 +17,11 @@ use krakend_proto::tls::{TlsMaterial, TrustedTime, client_config};
 use rand::{Rng, RngCore};
 use rcgen::{CertificateParams, KeyPair};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use uuid::Uuid;
 
+use super::fleet_observer::FleetObserver;
 use super::gossip_pool::GossipMembership;
 use crate::commands::now_ms;
 
@@ -69,6 +71,11 @@ pub struct SimulatedNode {
     pub backlog: SampleBacklog,
     /// The buffered samples that all nodes together have yet to upload.
     pub total_backlog: Arc<AtomicU64>,
+    pub observer: Arc<FleetObserver>,
+    /// Whether it samples at the full ten seconds, as all real nodes do at once, instead of at a time of its own.
+    pub is_aligned: bool,
+    /// Of the order that it serves.
+    pub generation: u64,
 }
 
 /// Generates a node's statistics samples within one session.
@@ -118,6 +125,9 @@ pub fn hello(number: usize, identity: &NodeIdentity, gossip_address: &str) -> Ou
         applied: None,
         access: Some(wire::AccessCursor::default()),
         ready: true,
+        capabilities: NodeCapability::ALL
+            .map(|capability| capability.name().to_owned())
+            .into(),
         ..wire::Hello::default()
     })
 }
@@ -128,22 +138,37 @@ impl SimulatedNode {
         let mut manager = self.leader;
         loop {
             let address = self.managers[manager % self.managers.len()].to_string();
+            let mut redirect = None;
             if let Ok(connection) =
                 connect(&DirectDialer, &address, self.identity.tls_config.clone()).await
             {
-                let _ = self.session(connection, membership.as_mut()).await;
+                redirect = self
+                    .session(connection, membership.as_mut())
+                    .await
+                    .ok()
+                    .flatten();
+                self.observer.update(self.number, |node| node.term = 0);
+            }
+            if let Some(leader) = self
+                .managers
+                .iter()
+                .position(|manager| Some(*manager) == redirect)
+            {
+                manager = leader;
+                continue;
             }
             manager += 1;
-            let pause_ms = 200 + (self.number as u64 * 7) % 800;
+            let pause_ms = 200 + (self.number as u64 * 7) % 300;
             tokio::time::sleep(Duration::from_millis(pause_ms)).await;
         }
     }
 
+    /// Returns the leader's address if the session ends with a redirect.
     async fn session(
         &mut self,
         mut connection: ManagerConnection,
         mut membership: Option<&mut GossipMembership>,
-    ) -> Result<()> {
+    ) -> Result<Option<SocketAddr>> {
         // The channel is large, because heartbeats queue behind the statistics backlog.
         let (sender, outgoing) = mpsc::channel(1_000);
         let send = |message| {
@@ -154,7 +179,7 @@ impl SimulatedNode {
                 .try_send(message)
                 .context("the manager takes nothing")
         };
-        let mut gossip_address = String::new();
+        let mut gossip_address = String::from("127.0.0.1:0");
         if let (Some(membership), Some(ring)) = (&mut membership, &self.identity.gossip_keys) {
             membership.join(ring).await?;
             gossip_address = membership.address();
@@ -163,14 +188,27 @@ impl SimulatedNode {
         let incoming = connection.client.session(ReceiverStream::new(outgoing));
         let mut incoming = incoming.await?.into_inner();
         let mut heartbeat = tokio::time::interval(HEARTBEAT_INTERVAL);
-        let mut heartbeats = self.number as u64 % 10;
+        let offset_ms = if self.is_aligned {
+            0
+        } else {
+            self.number as u64 % 10 * 1_000
+        };
+        let first_sample =
+            Duration::from_millis(SAMPLE_PERIOD_MS - (now_ms() + offset_ms) % SAMPLE_PERIOD_MS + 1);
+        let mut sampling = tokio::time::interval_at(
+            Instant::now() + first_sample,
+            Duration::from_millis(SAMPLE_PERIOD_MS),
+        );
+        let mut unsent = Vec::new();
+        let mut in_flight = 0;
         let mut generator = SampleGenerator::new(self.samples.clone());
         let mut is_welcomed = false;
         loop {
             tokio::select! {
                 message = incoming.message() => {
                     match message?.and_then(|message| message.message) {
-                        Some(InboundMessage::Welcome(_)) => {
+                        Some(InboundMessage::Welcome(welcome)) => {
+                            self.observer.update(self.number, |node| node.term = welcome.term);
                             is_welcomed = true;
                             if self.backlog.samples > 0 {
                                 send(generator.backlog_batch(self.backlog))?;
@@ -184,10 +222,17 @@ impl SimulatedNode {
                                 send(generator.backlog_batch(self.backlog))?;
                             }
                         }
-                        Some(InboundMessage::Desired(order)) if order.number > 0 => {
+                        Some(InboundMessage::StatisticsAcknowledged(_)) => {
+                            self.observer.acknowledged_samples.fetch_add(std::mem::take(&mut in_flight), Ordering::Relaxed);
+                        }
+                        Some(InboundMessage::Desired(order)) if order.number > 0 && order.generation != self.generation => {
+                            let (number, generation) = (order.number, order.generation);
                             send(download_and_acknowledge(&mut connection, order).await?)?;
+                            self.generation = generation;
+                            self.observer.update(self.number, |node| node.version = number);
                         }
                         Some(InboundMessage::AccessChanges(wire::AccessChanges { cursor: Some(cursor), .. })) => {
+                            self.observer.update(self.number, |node| node.access_revision = cursor.revision);
                             send(OutboundMessage::AccessConfirmed(cursor))?;
                         }
                         Some(InboundMessage::GossipKeys(ring)) => {
@@ -195,7 +240,8 @@ impl SimulatedNode {
                                 membership.set_keys(&ring)?;
                             }
                         }
-                        Some(InboundMessage::Redirect(_) | InboundMessage::Refused(_) | InboundMessage::Farewell(_)) | None => return Ok(()),
+                        Some(InboundMessage::Redirect(redirect)) => return Ok(redirect.leader.parse().ok()),
+                        Some(InboundMessage::Refused(_) | InboundMessage::Farewell(_)) | None => return Ok(None),
                         Some(_) => {}
                     }
                 }
@@ -204,11 +250,12 @@ impl SimulatedNode {
                         continue;
                     }
                     send(OutboundMessage::Heartbeat(wire::Heartbeat { ready: true, ..Default::default() }))?;
-                    heartbeats += 1;
-                    if self.backlog.samples == 0 && heartbeats.is_multiple_of(SAMPLE_PERIOD_MS / 1000) {
-                        send(generator.latest_batch())?;
-                    }
                 }
+                _ = sampling.tick(), if self.backlog.samples == 0 => unsent.push(generator.latest_sample()),
+            }
+            if is_welcomed && in_flight == 0 && !unsent.is_empty() {
+                in_flight = unsent.len() as u64;
+                send(generator.batch(std::mem::take(&mut unsent)))?;
             }
         }
     }
@@ -259,11 +306,10 @@ impl SampleGenerator {
         }
     }
 
-    /// Returns a batch for the last ten seconds. As on a real node, a sample never crosses a minute boundary.
-    fn latest_batch(&mut self) -> OutboundMessage {
+    /// Returns a sample of the last ten seconds. As on a real node, a sample never crosses a minute boundary.
+    fn latest_sample(&mut self) -> Bytes {
         let end_ms = now_ms() / SAMPLE_PERIOD_MS * SAMPLE_PERIOD_MS;
-        let sample = self.sample(end_ms - SAMPLE_PERIOD_MS, SAMPLE_PERIOD_MS);
-        self.batch(vec![sample])
+        self.sample(end_ms - SAMPLE_PERIOD_MS, SAMPLE_PERIOD_MS)
     }
 
     /// Returns the oldest batch of a backlog that ends now.
