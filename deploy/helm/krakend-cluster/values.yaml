@@ -17,6 +17,10 @@ installation: {}
 # Also delete what `installation` lacks.
 pruneInstallation: false
 
+# Installs gateways alone. They join the managers at these addresses, such as [managers.example.org:7000], and need existingSecret.join.
+# The release that has the managers exposes them with managers.nodeService, and publishes the configurations.
+externalManagers: []
+
 # Prefix of all object names. Default: the release's name.
 fullnameOverride: ""
 clusterDomain: cluster.local
@@ -119,6 +123,11 @@ managers:
   service:
     type: ClusterIP
     port: 9897
+  # One TCP address for gateways outside this cluster. Takes the same keys as a fleet's Service.
+  nodeService:
+    enabled: false
+    type: LoadBalancer
+    port: 7000
 
 fleetDefaults:
   # KrakenD's configuration, as an object or as text (--set-file).
@@ -278,6 +287,8 @@ networkPolicy:
   gatewayFrom: []
   # Callers of the managers' API and dashboard. `kubectl exec` and `port-forward` need no entry.
   apiFrom: []
+  # Gateways that come through managers.nodeService. Empty: everybody.
+  nodesFrom: []
   # Prometheus, if serviceMonitor is enabled.
   monitoringFrom:
     - namespaceSelector:

@@ -26,7 +26,11 @@ const WORKFLOWS: [&str; 2] = [
     ".github/workflows/ci.yml",
     ".github/workflows/advisories.yml",
 ];
-const VALUES_FILES: [&str; 2] = ["ci/minimal-values.yaml", "ci/full-values.yaml"];
+const VALUES_FILES: [&str; 3] = [
+    "ci/minimal-values.yaml",
+    "ci/full-values.yaml",
+    "ci/gateways-only-values.yaml",
+];
 
 /// Runs every check.
 ///
@@ -139,10 +143,11 @@ fn check_scripts(shellcheck: &Path) -> Result<()> {
 fn check_schemas(helm: &HelmCli, validator: &Path) -> Result<()> {
     let dir = TempDir::new(&std::env::temp_dir(), "xtask-chart")?;
     let file = dir.path().join("rendered.yaml");
-    let [minimal, full] = VALUES_FILES;
+    let [minimal, full, gateways_only] = VALUES_FILES;
     let rendered = [
         helm.render(minimal, &[]),
         helm.render(full, &[]),
+        helm.render(gateways_only, &[]),
         helm.render(full, &["--set", "managers.restore=true"]),
     ];
     std::fs::write(

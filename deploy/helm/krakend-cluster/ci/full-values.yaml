@@ -23,6 +23,7 @@ managers:
   image: {digest: "sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"}
   serviceAccount: {create: true, annotations: {example.org/role: backups}}
   service: {type: NodePort, port: 443, nodePort: 30443, ipFamilyPolicy: PreferDualStack}
+  nodeService: {enabled: true, port: 443, loadBalancerSourceRanges: [198.51.100.0/24]}
   labels: {tier: control}
   extraEnvFrom: [{secretRef: {name: influx}}]
   extraInitContainers: [{name: prepare, image: busybox}]
@@ -97,6 +98,7 @@ fleets:
   manual: {replicas: 0}
 networkPolicy:
   gatewayFrom: [{namespaceSelector: {matchLabels: {role: ingress}}}]
+  nodesFrom: [{ipBlock: {cidr: 198.51.100.0/24}}]
   apiFrom: [{podSelector: {matchLabels: {role: ci}}}]
 serviceMonitor:
   enabled: true

@@ -10,6 +10,11 @@
   "ephemeral" true
   "shutdown_delay_s" 5
 }}
+{{- with .root.Values.externalManagers }}
+{{- /* The managers' Service carries no UDP. */}}
+{{- $_ := set $settings "seed" . }}
+{{- $_ := set $settings "gossip" false }}
+{{- end }}
 {{- if $values.variablesSecret }}
 {{- $_ := set $settings "secrets_dir" "/run/secrets/krakend/variables" }}
 {{- end }}

@@ -56,6 +56,9 @@ annotations: {{- toYaml . | nindent 2 }}
 {{- if and $fleet.existingConfigMap (or $fleet.config $fleet.files) -}}
 {{- fail (printf "fleets.%s: set either config and files, or existingConfigMap" $name) -}}
 {{- end -}}
+{{- if and $.Values.externalManagers (or $fleet.config $fleet.existingConfigMap) -}}
+{{- fail (printf "fleets.%s: with externalManagers, set the configuration in the release that has the managers, with replicas: 0" $name) -}}
+{{- end -}}
 {{- if and $fleet.files (not $fleet.config) -}}
 {{- fail (printf "fleets.%s: files need a config" $name) -}}
 {{- end -}}

@@ -1,4 +1,7 @@
 {{- if .Values.installation }}
+{{- if .Values.externalManagers }}
+{{- fail "with externalManagers, set installation in the release that has the managers" }}
+{{- end }}
 {{- $prefix := include "krakend-cluster.name" . }}
 {{- /* The network policy admits this component to the managers' API. */}}
 {{- $context := dict "root" . "component" "publish" "values" .Values.jobs }}

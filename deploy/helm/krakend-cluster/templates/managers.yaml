@@ -1,3 +1,4 @@
+{{- if not .Values.externalManagers }}
 {{- $values := .Values.managers }}
 {{- $name := printf "%s-manager" (include "krakend-cluster.name" .) }}
 {{- $context := dict "root" . "component" "manager" "name" $name "values" $values }}
@@ -172,6 +173,12 @@ spec:
     - {name: nodes, port: 7000, targetPort: nodes}
     - {name: raft, port: 7001, targetPort: raft}
 {{- include "krakend-cluster.service" (merge (dict "portName" "https" "defaultPort" 9897) $context) }}
+{{- $nodeService := $values.nodeService | default dict }}
+{{- if $nodeService.enabled }}
+{{- /* Any ready manager will do: a follower relays to the leader. */}}
+{{- $exposed := dict "service" (merge (omit $nodeService "enabled") (dict "type" "LoadBalancer")) }}
+{{- include "krakend-cluster.service" (dict "root" . "component" "manager" "name" (printf "%s-nodes" $name) "values" $exposed "portName" "nodes" "defaultPort" 7000) }}
+{{- end }}
 {{- include "krakend-cluster.serviceAccount" $context }}
 {{- include "krakend-cluster.podDisruptionBudget" $context }}
 {{- if $values.restore }}
@@ -183,6 +190,7 @@ metadata:
   {{- include "krakend-cluster.metadata" $context | nindent 2 }}
 data:
   restore: {{ .Files.Get "files/restore.sh" | quote }}
+{{- end }}
 {{- end }}
 
 {{- define "krakend-cluster.managerMounts" -}}

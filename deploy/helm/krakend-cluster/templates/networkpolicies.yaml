@@ -4,6 +4,7 @@
 {{- $gateways := dict "root" . "component" "gateway" }}
 {{- $release := dict "podSelector" (dict "matchLabels" (include "krakend-cluster.releaseLabels" . | fromYaml)) }}
 {{- $monitoring := .Values.serviceMonitor.enabled | ternary $policy.monitoringFrom list }}
+{{- if not .Values.externalManagers }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -22,12 +23,19 @@ spec:
       from:
         - podSelector:
             matchLabels: {{- include "krakend-cluster.releaseLabels" . | nindent 14 }}
+    {{- if (.Values.managers.nodeService | default dict).enabled }}
+    - ports: [{port: 7000}]
+      {{- with $policy.nodesFrom }}
+      from: {{- toYaml . | nindent 8 }}
+      {{- end }}
+    {{- end }}
     - ports: [{port: 9897}]
       from:
         - podSelector:
             matchLabels: {{- include "krakend-cluster.selector" (dict "root" . "component" "publish") | nindent 14 }}
         {{- with concat $policy.apiFrom $monitoring }}{{ toYaml . | nindent 8 }}{{ end }}
     {{- include "krakend-cluster.extraPortRules" (dict "values" .Values.managers "from" (append $policy.apiFrom $release)) | trim | nindent 4 }}
+{{- end }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

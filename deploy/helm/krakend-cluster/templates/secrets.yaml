@@ -6,7 +6,11 @@
 {{- $_ := set $missing $key $entries }}
 {{- end }}
 {{- end }}
-{{- if $missing }}
+{{- if .Values.externalManagers }}
+{{- if hasKey $missing "join" }}
+{{- fail "externalManagers needs existingSecret.join: a Secret with each fleet's key from the managers' join Secret" }}
+{{- end }}
+{{- else if $missing }}
 {{- $name := printf "%s-create-secrets" (include "krakend-cluster.name" .) }}
 {{- $context := dict "root" . "component" "create-secrets" "name" $name "values" .Values.jobs }}
 apiVersion: v1

@@ -13,7 +13,9 @@ spec:
   selector: {{- include "krakend-cluster.selector" $gateways | nindent 4 }}
   ports:
     - {name: metrics, port: 7080, targetPort: metrics}
-{{- range $component, $job := dict "manager" "krakend-managers" "gateway" "krakend-nodes" }}
+{{- $jobs := dict "gateway" "krakend-nodes" }}
+{{- if not .Values.externalManagers }}{{ $_ := set $jobs "manager" "krakend-managers" }}{{ end }}
+{{- range $component, $job := $jobs }}
 {{- $context := dict "root" $ "component" $component }}
 ---
 apiVersion: monitoring.coreos.com/v1

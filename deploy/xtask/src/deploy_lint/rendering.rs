@@ -9,9 +9,19 @@ use crate::run::{self, TempDir};
 
 const MINIMAL: &str = VALUES_FILES[0];
 const FULL: &str = VALUES_FILES[1];
+const GATEWAYS_ONLY: &str = VALUES_FILES[2];
 
 /// Invalid `--set` assignments on top of the minimal values, each with text that its error must contain.
-const INVALID_VALUES: [(&str, &str); 14] = [
+const INVALID_VALUES: [(&str, &str); 17] = [
+    (
+        "externalManagers={managers.example.org:7000}",
+        "with externalManagers",
+    ),
+    (
+        "externalManagers={https://managers.example.org}",
+        "externalManagers",
+    ),
+    ("managers.service.enabled=false", "enabled"),
     (
         "fleetDefaults.serviceAccount.create=true,fleetDefaults.serviceAccount.name=gw,fleets.shop.replicas=1",
         "creates the service account",
@@ -47,7 +57,13 @@ const INVALID_VALUES: [(&str, &str); 14] = [
 ];
 
 /// Text that the full values must produce, each with the kind and name of its object.
-const EXPECTED_TEXT: [(&str, &str, &str); 16] = [
+const EXPECTED_TEXT: [(&str, &str, &str); 18] = [
+    (
+        "Service",
+        "edge-manager-nodes",
+        "{\"name\":\"nodes\",\"port\":443,\"targetPort\":\"nodes\"}",
+    ),
+    ("NetworkPolicy", "edge-manager", "198.51.100.0/24"),
     ("StatefulSet", "edge-manager", "manager:1.0@sha256:0123"),
     (
         "StatefulSet",
@@ -89,6 +105,7 @@ pub(super) fn check(helm: &HelmCli) -> Result<()> {
     check_start_job(helm, &minimal)?;
     check_policy(helm, &minimal)?;
     check_restore(helm)?;
+    check_gateways_only(helm)?;
     check_subchart(helm)?;
     check_invalid_values(helm)
 }
@@ -249,6 +266,26 @@ fn check_restore(helm: &HelmCli) -> Result<()> {
             "a restore must replace a leftover Job {name} with one that does nothing"
         );
     }
+    Ok(())
+}
+
+fn check_gateways_only(helm: &HelmCli) -> Result<()> {
+    let rendered = helm.render(GATEWAYS_ONLY, &[])?;
+    ensure!(
+        !rendered.contains("component: manager") && !rendered.contains("\nkind: Job\n"),
+        "a release of gateways alone has managers or Jobs"
+    );
+    let gateways = find_object(&rendered, "Deployment", "krakend-gateway-branch")?;
+    ensure!(
+        gateways.contains("\"managers.example.org:7000,[2001:db8::1]:7000\"")
+            && gateways.contains("KRAKEND_NODE_GOSSIP"),
+        "the gateways do not use the external managers"
+    );
+    ensure!(
+        helm.render(GATEWAYS_ONLY, &["--set", "existingSecret.join="])
+            .is_err(),
+        "gateways alone would wait for a Secret that nothing creates"
+    );
     Ok(())
 }
 

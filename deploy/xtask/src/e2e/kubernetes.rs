@@ -3,6 +3,7 @@
 mod headless;
 mod release;
 mod rollouts;
+mod second_site;
 mod sign_in;
 mod variables;
 
@@ -150,6 +151,7 @@ fn scenario(report: &mut ScenarioReport) -> Result<()> {
         "a pod signs in with its service account",
         sign_in::service_account,
     )?;
+    second_site::run(report)?;
     headless::run(report)?;
     report.step("a backup restores into a new installation", restore)
 }
@@ -202,6 +204,11 @@ fn scale(replicas: usize) -> Result<()> {
 }
 
 fn delete_leader() -> Result<()> {
+    delete_leader_pod()?;
+    release::wait_until_healthy(3)
+}
+
+fn delete_leader_pod() -> Result<()> {
     let list = release::manager_json("managers list")?;
     let mut managers = list["managers"].as_array().into_iter().flatten();
     let leader = managers.find(|manager| manager["role"] == "leader");
@@ -209,8 +216,8 @@ fn delete_leader() -> Result<()> {
     sh(&format!(
         "kubectl delete pod {}",
         name.context("no leader")?
-    ))?;
-    release::wait_until_healthy(3)
+    ))
+    .map(drop)
 }
 
 fn force_kill() -> Result<()> {
