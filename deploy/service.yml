@@ -39,6 +39,12 @@ seed: 192.168.1.100:7000
 #variables: {ORDERS_HOST: "http://orders.internal:8000"}
 #secrets_dir: /etc/krakend/secrets
 
+# A proxy for all connections to managers: http:// for CONNECT, or socks5://.
+#manager_proxy: http://proxy.example.org:3128
+
+# Turn gossip off where UDP does not pass between this node and the managers.
+#gossip: true
+
 # Gossip, UDP. Managers and nodes must reach each other here, all to all.
 #gossip_listen: 0.0.0.0:7000
 

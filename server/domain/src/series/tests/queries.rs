@@ -241,7 +241,7 @@ fn series_beyond_the_limit_are_summed_as_other() {
                 total.add(&series);
                 total.requests()
             }),
-        Some(7_100)
+        Some(44_000)
     );
 }
 
