@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Freeze, GatewayKind, RolloutSummary};
+use crate::{Freeze, GatewayKind, RolloutPhase, RolloutSummary};
 
 /// A named set of nodes that share one configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +38,61 @@ pub struct Fleet {
     /// Its newest staged rollout, unless a version went to all nodes at once since.
     #[serde(default)]
     pub rollout: Option<RolloutSummary>,
+    /// Absent before release 0.4.
+    #[serde(default)]
+    pub live_nodes: Option<LiveNodeCounts>,
+}
+
+/// Counts of a fleet's nodes that are active or unreachable.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct LiveNodeCounts {
+    /// The version that they should all serve in the end; absent before the first publication.
+    pub version: Option<u64>,
+    pub total: u32,
+    /// Those that serve it, or a newer one.
+    pub applied: u32,
+    pub refused: u32,
+    pub draining: u32,
+}
+
+/// What [`LiveNodeCounts`] needs to know of a node.
+#[derive(Clone, Copy, Debug)]
+pub struct LiveNode {
+    pub applied_version: Option<u64>,
+    /// Its desired version, if it refuses that.
+    pub refused_version: Option<u64>,
+    pub is_draining: bool,
+}
+
+impl LiveNodeCounts {
+    pub fn count(fleet: &Fleet, nodes: impl Iterator<Item = LiveNode>) -> Self {
+        // After a restart of the fleet, its newest version may still be one that failed.
+        let version = match &fleet.rollout {
+            Some(rollout) if rollout.phase == RolloutPhase::Complete => {
+                fleet.completed_version.or(fleet.version)
+            }
+            _ => fleet.version,
+        };
+        let mut counts = Self {
+            version,
+            ..Self::default()
+        };
+        for node in nodes {
+            counts.total += 1;
+            counts.draining += u32::from(node.is_draining);
+            if version.is_none() {
+                continue;
+            }
+            // An applied version above the fleet's newest comes from another group, whose data was lost, and does not count.
+            if (version..=fleet.version).contains(&node.applied_version) {
+                counts.applied += 1;
+            } else if node.refused_version == version {
+                counts.refused += 1;
+            }
+        }
+        counts
+    }
 }
 
 /// Answer of `GET /v1/fleets`, by name.

@@ -65,7 +65,7 @@ pub use configuration::{
 };
 pub use event::{Event, EventKind, EventList};
 pub use feature_level::{FeatureLevel, FeatureLevelRaised, ManagerFeatureLevel};
-pub use fleet::{Fleet, FleetList};
+pub use fleet::{Fleet, FleetList, LiveNode, LiveNodeCounts};
 pub use format::{
     ConfigurationFormat, FormFeature, FormField, FormatKey, FormatNamespace, FormatSection,
 };

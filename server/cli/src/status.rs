@@ -13,7 +13,7 @@ use super::{
     output::{EXIT_DEGRADED, ExitCodeError, OutputFormat},
     rollout::{
         describe,
-        progress::{VersionProgress, is_live, progress_line, version_progress},
+        progress::{VersionProgress, count_live_nodes, is_live, progress_line, version_progress},
     },
     table::{HighlightColour, has_colours, highlighted},
     tables::{plural, variant_name},
@@ -98,21 +98,30 @@ async fn build_summary(
 ) -> anyhow::Result<StatusSummary> {
     let license: api::License = client.get("/v1/license?consistency=stale").await?;
     let fleets = all_fleets(client, STALE_READ).await?;
-    let nodes = node_lookup::fetch_all_stale(client).await?;
+    // The list of all nodes is large, and only needed because older managers do not count them.
+    let is_counted = fleets.fleets.iter().all(|fleet| fleet.live_nodes.is_some());
+    let mut nodes = Vec::new();
+    if !is_counted || status.health.is_none() {
+        nodes = node_lookup::fetch_all_stale(client).await?;
+    }
     let managers: api::ManagerList = client.get("/v1/managers?consistency=stale").await?;
     // Older managers do not have the measurements endpoint.
     let measurements = client.get("/v1/measurements?consistency=stale").await;
     let measurements: Option<api::Measurements> = measurements.ok();
-    let rollouts = fleets.fleets.iter().map(|it| FleetRolloutStatus {
-        rollout: version_progress(it, &nodes),
-        staged: it.rollout.clone(),
-    });
-    let rollouts: Vec<_> = rollouts.collect();
+    let mut rollouts = Vec::new();
+    let mut nodes_draining = 0;
+    for fleet in &fleets.fleets {
+        let counts = fleet
+            .live_nodes
+            .unwrap_or_else(|| count_live_nodes(fleet, &nodes));
+        nodes_draining += counts.draining;
+        rollouts.push(FleetRolloutStatus {
+            rollout: version_progress(fleet, counts),
+            staged: fleet.rollout.clone(),
+        });
+    }
     let for_older_manager = || api::GroupHealth::evaluate(&status, &license, &refusals(&nodes));
     let health = status.health.clone().unwrap_or_else(for_older_manager);
-    let draining = nodes
-        .iter()
-        .filter(|it| is_live(it) && it.draining_since.is_some());
     let levels = client.get("/v1/feature-level?consistency=stale").await;
     Ok(StatusSummary {
         feature_level_due: levels.ok().as_ref().and_then(available_level),
@@ -120,7 +129,7 @@ async fn build_summary(
         problems: health.problems,
         traffic_problems: health.traffic_problems,
         status,
-        nodes_draining: draining.count() as u32,
+        nodes_draining,
         furthest_behind: furthest_behind(&managers.managers),
         commit_p99_ms: measurements.as_ref().and_then(|it| it.commit_p99_ms),
         entries_per_s: measurements.as_ref().and_then(|it| it.entries_per_s),

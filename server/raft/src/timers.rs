@@ -52,9 +52,9 @@ impl RaftTimers {
     }
 
     /// The age of the last acknowledged heartbeat at which a member counts as unreachable. One heartbeat is in flight at a time,
-    /// so that age reaches two round trips.
+    /// so that age reaches two round trips, plus the wait for the next tick.
     pub(crate) fn ack_timeout(&self) -> Duration {
-        2 * self.max_round_trip + Duration::from_millis(self.heartbeat_ms)
+        2 * self.max_round_trip + 3 * Duration::from_millis(self.heartbeat_ms)
     }
 
     /// The head start that the other voters give the preferred successor of a leader whose process has exited. It has to cover

@@ -89,7 +89,7 @@ impl SitesWorkload {
         ))))
     }
 
-    /// Waits for the last round, after which all links are back.
+    /// Waits for the rounds to end, after which all links are back.
     pub async fn finish(self) -> CheckResult {
         match self.0.await.context("the rounds panicked").flatten() {
             Ok(summary) => CheckResult::pass(CHECK, summary),
@@ -109,32 +109,33 @@ async fn play_rounds(fleet: TestFleet, stop: CancellationToken) -> Result<String
     let mut slowest = Duration::ZERO;
     let mut relayed_sessions = 0;
     let mut rounds = 0;
-    while !stop.is_cancelled() {
-        let (credential, revocation) = access.create(FIRST_CREDENTIAL + rounds).await?;
+    let mut outcome = Ok(());
+    while outcome.is_ok() && !stop.is_cancelled() {
         let topology = Topology::random(&mut rng, managers);
+        fleet.set_cuts(topology.cuts(fleet.managers)).await?;
+        balancer.enable(topology.balanced.clone());
         let round = Round {
             fleet: &fleet,
             access: &access,
             topology: &topology,
         };
-        fleet.set_cuts(topology.cuts(fleet.managers)).await?;
-        balancer.enable(topology.balanced.clone());
-        // A node that never got a key would reject it for the wrong reason.
-        let outcome = async {
-            round.wait_for_nodes(&credential, true).await?;
-            access.send_until_accepted(revocation).await;
-            round.wait_for_nodes(&credential, false).await
+        // Together with another fault, the cuts may leave no majority, and then the round cannot end.
+        let Some(played) = stop
+            .run_until_cancelled(round.play(FIRST_CREDENTIAL + rounds))
+            .await
+        else {
+            break;
         };
-        let outcome = outcome.await;
-        relayed_sessions += round.count_relayed_sessions().await;
-        // The group has to be whole for the run's other checks, whatever this one finds.
-        if outcome.is_err() || stop.is_cancelled() {
-            fleet.set_cuts(BTreeSet::new()).await?;
-            balancer.enable((0..managers).collect());
-        }
-        slowest = slowest.max(outcome?);
-        rounds += 1;
+        outcome = played.map(|result| {
+            slowest = slowest.max(result.delay);
+            relayed_sessions += result.relayed_sessions;
+            rounds += 1;
+        });
     }
+    // The group has to be whole for the run's other checks, whatever this one finds.
+    fleet.set_cuts(BTreeSet::new()).await?;
+    balancer.enable((0..managers).collect());
+    outcome?;
     ensure!(
         relayed_sessions > 0,
         "no session was relayed, so nothing is shown"
@@ -150,7 +151,24 @@ struct Round<'a> {
     topology: &'a Topology,
 }
 
+struct RoundResult {
+    /// Until the last node rejected the revoked credential.
+    delay: Duration,
+    relayed_sessions: usize,
+}
+
 impl Round<'_> {
+    async fn play(&self, number: usize) -> Result<RoundResult> {
+        let (credential, revocation) = self.access.create(number).await?;
+        // A node that never got a key would reject it for the wrong reason.
+        self.wait_for_nodes(&credential, true).await?;
+        self.access.send_until_accepted(revocation).await;
+        Ok(RoundResult {
+            delay: self.wait_for_nodes(&credential, false).await?,
+            relayed_sessions: self.count_relayed_sessions().await,
+        })
+    }
+
     /// Returns the time from the majority's last fault until the last node has decided as expected.
     async fn wait_for_nodes(&self, credential: &Credential, is_accepted: bool) -> Result<Duration> {
         let mut calm_since = Instant::now();

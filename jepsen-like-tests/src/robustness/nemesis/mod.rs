@@ -61,6 +61,10 @@ impl FaultKind {
         kinds.retain(|kind| match kind {
             Self::Blackout => workloads.contains(&WorkloadKind::Lease),
             Self::Isolate => false,
+            // That workload cuts one manager off, so the loss of another's vote would end the majority for good.
+            Self::Corrupt | Self::Wipe | Self::Membership => {
+                !workloads.contains(&WorkloadKind::Sites)
+            }
             Self::Clock => !workloads.contains(&WorkloadKind::Lease),
             _ => true,
         });

@@ -5,7 +5,7 @@ use krakend_api as api;
 use super::{
     describe, details,
     lookup::find,
-    progress::{VersionProgress, progress_line, version_progress},
+    progress::{VersionProgress, count_live_nodes, progress_line, version_progress},
 };
 use crate::{
     client::ApiClient,
@@ -96,7 +96,7 @@ fn build_view(
     });
     FleetRolloutView {
         by_node: by_node.collect(),
-        rollout: version_progress(fleet, nodes),
+        rollout: version_progress(fleet, count_live_nodes(fleet, nodes)),
         staged,
     }
 }

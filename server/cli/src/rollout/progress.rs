@@ -22,32 +22,26 @@ pub fn is_live(node: &api::Node) -> bool {
     )
 }
 
-pub fn version_progress(fleet: &api::Fleet, nodes: &[api::Node]) -> VersionProgress {
-    // After a restart of the fleet, its newest version may still be one that failed.
-    let is_settled =
-        (fleet.rollout.as_ref()).is_some_and(|it| it.phase == api::RolloutPhase::Complete);
-    let version = fleet
-        .completed_version
-        .filter(|_| is_settled)
-        .or(fleet.version);
-    let mut progress = VersionProgress {
-        fleet: fleet.name.clone(),
-        version,
-        ..VersionProgress::default()
-    };
-    for node in nodes
+pub fn count_live_nodes(fleet: &api::Fleet, nodes: &[api::Node]) -> api::LiveNodeCounts {
+    let live = nodes
         .iter()
-        .filter(|it| it.fleet == fleet.name && is_live(it))
-    {
-        progress.nodes += 1;
-        // An applied version above the fleet's newest comes from another group, whose data was lost, and does not count.
-        if version.is_some() && (version..=fleet.version).contains(&node.applied_version) {
-            progress.applied += 1;
-        } else if node.refusal.is_some() && node.desired_version == version {
-            progress.refused += 1;
-        }
+        .filter(|node| node.fleet == fleet.name && is_live(node));
+    let live = live.map(|node| api::LiveNode {
+        applied_version: node.applied_version,
+        refused_version: node.refusal.as_ref().and(node.desired_version),
+        is_draining: node.draining_since.is_some(),
+    });
+    api::LiveNodeCounts::count(fleet, live)
+}
+
+pub fn version_progress(fleet: &api::Fleet, counts: api::LiveNodeCounts) -> VersionProgress {
+    VersionProgress {
+        fleet: fleet.name.clone(),
+        version: counts.version,
+        nodes: counts.total,
+        applied: counts.applied,
+        refused: counts.refused,
     }
-    progress
 }
 
 pub fn progress_line(progress: &VersionProgress) -> String {

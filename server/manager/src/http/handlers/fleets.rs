@@ -127,7 +127,8 @@ fn to_api_fleet(state: &ClusterState, fleet: &FleetRecord) -> api::Fleet {
     };
     let gateways = [GatewayKind::Krakend, GatewayKind::Embedded].into_iter();
     let gateways = gateways.filter(|kind| nodes().any(|node| node.gateway == *kind));
-    api::Fleet {
+    let mut converted = api::Fleet {
+        live_nodes: None,
         name: fleet.name.to_string(),
         nodes: nodes().count() as u32,
         running_gateways: gateways.map(to_api::gateway).collect(),
@@ -142,7 +143,20 @@ fn to_api_fleet(state: &ClusterState, fleet: &FleetRecord) -> api::Fleet {
         freeze: state.freeze(&fleet.name).map(staged::rollout_view::freeze),
         rollout: (state.current_rollout(&fleet.name))
             .map(|it| staged::rollout_view::summary(state, it)),
-    }
+    };
+    let live =
+        nodes().filter(|node| matches!(node.state, NodeState::Active | NodeState::Unreachable));
+    let live = live.map(|node| api::LiveNode {
+        applied_version: node.applied.as_ref().map(|applied| applied.number),
+        refused_version: node
+            .refusal
+            .as_ref()
+            .and_then(|_| node.refusal_of(state.order(node).version))
+            .map(|refusal| refusal.number),
+        is_draining: state.draining(node.id).is_some(),
+    });
+    converted.live_nodes = Some(api::LiveNodeCounts::count(&converted, live));
+    converted
 }
 
 /// Query parameters for creating a fleet.
