@@ -347,8 +347,9 @@ async fn without_a_quorum_nothing_is_written_and_stale_reads_go_on() {
     let written = propose(&managers[leader].handle(), bootstrap(group_id)).await;
     let survivor = (leader + 1) % 3;
     wait_applied(&managers[survivor].handle(), written.index).await;
-    managers[leader].crash().await;
+    // The leader goes last, or the survivor could take over between the two crashes.
     managers[(leader + 2) % 3].crash().await;
+    managers[leader].crash().await;
     let handle = managers[survivor].handle();
     let deadline = Instant::now() + Duration::from_secs(3);
     let error = handle.propose(write(1), deadline).await.unwrap_err();
