@@ -3,6 +3,7 @@
 mod access;
 mod frame;
 mod sample;
+mod upload_delay;
 
 /// The gRPC service that managers offer to nodes on 7000/tcp.
 pub mod node {
@@ -27,3 +28,4 @@ pub use sample::{
     MAX_SAMPLE_BYTES, SampleError, decode_sample, decode_served_sample, encode_sample,
     encode_served_sample,
 };
+pub use upload_delay::{MAX_UPLOAD_DELAY, time_until_upload};

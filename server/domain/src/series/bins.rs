@@ -8,6 +8,8 @@ use crate::LatencySketch;
 
 /// The range of bin keys that are plausible latencies: from 1e-9 ms to 31 years.
 const KEY_RANGE: std::ops::RangeInclusive<i32> = -1_100..=1_500;
+/// Enough for the serialised form of latencies that span seven orders of magnitude.
+const USUAL_SKETCH_BYTES: usize = 1_024;
 
 /// Mirrors the serialised form of a sketch, field by field.
 #[derive(Deserialize)]
@@ -44,9 +46,7 @@ pub(super) struct SketchBins {
 /// Extracts the histogram bins of a latency sketch. Returns none if the sketch does not have the default resolution, in which
 /// case only the sample's counters are recorded.
 pub(super) fn extract_bins(sketch: &LatencySketch) -> SketchBins {
-    let stored = postcard::to_stdvec(sketch).ok();
-    let stored: Option<SerializedSketch> =
-        stored.and_then(|bytes| postcard::from_bytes(&bytes).ok());
+    let stored = reserialize(sketch);
     let Some(stored) = stored.filter(|it| it.config.1 == Config::defaults().gamma) else {
         return SketchBins::default();
     };
@@ -69,6 +69,15 @@ pub(super) fn extract_bins(sketch: &LatencySketch) -> SketchBins {
         }
     }
     out
+}
+
+/// The leader does this for every series of every sample, and writing to a vector takes several times as long.
+fn reserialize(sketch: &LatencySketch) -> Option<SerializedSketch> {
+    let mut buffer = [0; USUAL_SKETCH_BYTES];
+    match postcard::to_slice(sketch, &mut buffer) {
+        Ok(bytes) => postcard::from_bytes(bytes).ok(),
+        Err(_) => postcard::from_bytes(&postcard::to_stdvec(sketch).ok()?).ok(),
+    }
 }
 
 /// The latency that the sketch bin with this key represents, in milliseconds.

@@ -98,31 +98,108 @@ pub(super) fn write_bins(bins: &[(i64, u64)], out: &mut Vec<u8>) {
 
 /// Appends the sum of two bodies. Every sample and every replayed entry runs this for each series, so it allocates nothing.
 pub(super) fn merge_bodies(left: &[u8], right: &[u8], out: &mut Vec<u8>) {
-    let left = read_body(left);
+    let mut reader = WindowReader(left);
+    let left_counters = read_pairs(&mut reader);
+    let left_sum_us = reader.varint().unwrap_or(0);
+    let left_zeros = reader.varint().unwrap_or(0);
     let right = read_body(right);
 
     let counters_start = out.len();
-    let counter_count = merge_pairs(left.counters, right.counters, |id, count| {
+    let counter_count = merge_pairs(left_counters, right.counters, |id, count| {
         put_varint(out, id);
         put_varint(out, count);
     });
     insert_varint(out, counters_start, counter_count);
-    put_varint(out, left.sum_us.saturating_add(right.sum_us));
-    put_varint(out, left.zeros + right.zeros);
+    put_varint(out, left_sum_us.saturating_add(right.sum_us));
+    put_varint(out, left_zeros + right.zeros);
+    merge_bins(BinCursor::new(reader), right.bins, out);
+}
 
-    let bins_start = out.len();
+/// A sample changes few of a window's bins, so those in between are copied without being encoded again.
+fn merge_bins(mut own: BinCursor<'_>, added: impl Iterator<Item = (i64, u64)>, out: &mut Vec<u8>) {
+    let start = out.len();
+    let mut bin_count = own.remaining;
     let mut previous_key = None;
-    let bin_count = merge_pairs(left.bins, right.bins, |key, count| {
-        match previous_key.replace(key) {
-            Some(previous) => put_varint(out, (key - previous) as u64),
-            None => put_varint(out, zigzag(key)),
+    for (key, mut count) in added {
+        own.copy_below(key, &mut previous_key, out);
+        if own.remaining > 0 && own.key == key {
+            count += own.take_count();
+        } else {
+            bin_count += 1;
         }
+        put_key(out, previous_key.replace(key), key);
         put_varint(out, count);
-    });
+    }
+    if own.remaining > 0 {
+        put_key(out, previous_key, own.key);
+        out.extend_from_slice(own.reader.0);
+    }
     if bin_count == 0 {
         return write_bins(&[], out);
     }
-    insert_varint(out, bins_start, bin_count);
+    insert_varint(out, start, bin_count);
+}
+
+fn put_key(out: &mut Vec<u8>, previous_key: Option<i64>, key: i64) {
+    match previous_key {
+        Some(previous) => put_varint(out, (key - previous) as u64),
+        None => put_varint(out, zigzag(key)),
+    }
+}
+
+/// A position in sparse bins, between a bin's key and its count.
+struct BinCursor<'a> {
+    reader: WindowReader<'a>,
+    key: i64,
+    /// Including the current bin.
+    remaining: u64,
+}
+
+impl<'a> BinCursor<'a> {
+    fn new(mut reader: WindowReader<'a>) -> Self {
+        let remaining = reader.varint().unwrap_or(0);
+        let key = reader.varint().map_or(0, unzigzag);
+        Self {
+            reader,
+            key,
+            remaining,
+        }
+    }
+
+    /// Returns the current bin's count, and moves to the next bin.
+    #[inline]
+    fn take_count(&mut self) -> u64 {
+        let count = self.reader.varint().unwrap_or(0);
+        self.advance();
+        count
+    }
+
+    #[inline]
+    fn advance(&mut self) {
+        self.remaining -= 1;
+        match self.reader.varint() {
+            Some(delta) => self.key += delta as i64,
+            None => self.remaining = 0,
+        }
+    }
+
+    /// Appends the bins with a key below `end`.
+    #[inline]
+    fn copy_below(&mut self, end: i64, previous_key: &mut Option<i64>, out: &mut Vec<u8>) {
+        if self.remaining == 0 || self.key >= end {
+            return;
+        }
+        put_key(out, *previous_key, self.key);
+        let run = self.reader.0;
+        let mut run_length = 0;
+        while self.remaining > 0 && self.key < end {
+            *previous_key = Some(self.key);
+            self.reader.varint();
+            run_length = run.len() - self.reader.0.len();
+            self.advance();
+        }
+        out.extend_from_slice(&run[..run_length]);
+    }
 }
 
 fn insert_varint(out: &mut Vec<u8>, position: usize, value: u64) {
@@ -162,5 +239,39 @@ fn merge_pairs<K: Copy + Ord>(
         }
         emit(key, sum);
         key_count += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn body(bins: &BTreeMap<i64, u64>) -> Vec<u8> {
+        let mut out = Vec::new();
+        write_body(&[], 0, 0, &Vec::from_iter(bins.clone()), &mut out);
+        out
+    }
+
+    fn bins() -> impl Strategy<Value = BTreeMap<i64, u64>> {
+        let key = prop_oneof![-8..8_i64, -1_100..1_500_i64];
+        prop::collection::btree_map(key, 1..300_u64, 0..12)
+    }
+
+    proptest! {
+        /// Managers compare their records byte for byte, also across releases.
+        #[test]
+        fn merged_bins_have_the_encoding_of_their_sum(left in bins(), right in bins()) {
+            let mut merged = Vec::new();
+            merge_bodies(&body(&left), &body(&right), &mut merged);
+            let mut sum = left;
+            for (key, count) in right {
+                *sum.entry(key).or_default() += count;
+            }
+            prop_assert_eq!(merged, body(&sum));
+        }
     }
 }

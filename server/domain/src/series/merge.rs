@@ -1,6 +1,6 @@
 //! Sums windows, within a limit on their number of series. Series beyond it are summed as `(other)`, so that totals stay correct.
 
-use std::cmp::{Ordering, Reverse};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::body::merge_bodies;
@@ -60,19 +60,58 @@ struct EncodedSeries<'a> {
     body: &'a [u8],
 }
 
-fn encoded_series(window: &PackedWindow) -> impl Iterator<Item = EncodedSeries<'_>> {
-    let mut reader = WindowReader(&window.0);
-    let count = reader.header().map_or(0, |(_, count)| count);
-    (0..count).map_while(move |_| {
-        let start = reader.0;
+/// Reads a window's series, with one of lookahead.
+struct EncodedSeriesReader<'a> {
+    next: Option<EncodedSeries<'a>>,
+    /// The bytes from the start of `next` on.
+    unread: &'a [u8],
+    reader: WindowReader<'a>,
+}
+
+impl<'a> EncodedSeriesReader<'a> {
+    fn new(window: &'a PackedWindow) -> Self {
+        let mut reader = WindowReader(&window.0);
+        if reader.header().is_none() {
+            reader = WindowReader(&[]);
+        }
+        let mut series = Self {
+            next: None,
+            unread: &[],
+            reader,
+        };
+        series.advance();
+        series
+    }
+
+    fn advance(&mut self) {
+        self.unread = self.reader.0;
+        self.next = self.read();
+    }
+
+    fn read(&mut self) -> Option<EncodedSeries<'a>> {
+        let reader = &mut self.reader;
         let key = (reader.byte()?, reader.bytes()?, reader.bytes()?);
-        let encoded_name = &start[..start.len() - reader.0.len()];
+        let encoded_name = &self.unread[..self.unread.len() - reader.0.len()];
         Some(EncodedSeries {
             key,
             encoded_name,
             body: reader.bytes()?,
         })
-    })
+    }
+
+    /// Returns the bytes of the next series that are accepted, and counts them by kind.
+    fn take_while(
+        &mut self,
+        counts: &mut [usize; 3],
+        is_accepted: impl Fn(&EncodedSeries<'a>) -> bool,
+    ) -> &'a [u8] {
+        let start = self.unread;
+        while let Some(series) = self.next.filter(&is_accepted) {
+            counts[SeriesKind::from_stored(series.key.0) as usize] += 1;
+            self.advance();
+        }
+        &start[..start.len() - self.unread.len()]
+    }
 }
 
 /// The sum of two windows without any limit.
@@ -111,41 +150,43 @@ impl PackedWindow {
         count(self) + count(other) > limit.max && self.sum(other).most_of_a_kind > limit.max
     }
 
+    /// The series that only this window has are copied in runs, and only once: a window may have megabytes.
     fn sum(&self, other: &Self) -> UnlimitedSum {
-        let mut writer = WindowWriter::new(sum_headers(self.header(), other.header()));
-        writer.reserve(self.0.len() + other.0.len());
+        let header = sum_headers(self.header(), other.header());
+        let mut writer = WindowWriter::new(header);
+        let mut own = EncodedSeriesReader::new(self);
+        // Each is a run of this window's series, and the length of the rewritten series that precede it.
+        let mut runs = Vec::new();
         let mut counts = [0; 3];
-        let mut push = |series: EncodedSeries<'_>, body: &[u8]| {
-            counts[SeriesKind::from_stored(series.key.0) as usize] += 1;
-            writer.push_encoded(series.encoded_name, body);
-        };
-        let mut own = encoded_series(self).peekable();
         let mut body = Vec::new();
-        for added in encoded_series(other) {
-            let mut existing = None;
-            while let Some(next) = own.peek().copied() {
-                let order = next.key.cmp(&added.key);
-                if order == Ordering::Greater {
-                    break;
-                }
-                own.next();
-                if order == Ordering::Equal {
-                    existing = Some(next);
-                    break;
-                }
-                push(next, next.body);
+        let mut added_series = EncodedSeriesReader::new(other);
+        while let Some(added) = added_series.next {
+            added_series.advance();
+            let run = own.take_while(&mut counts, |series| series.key < added.key);
+            if !run.is_empty() {
+                runs.push((writer.series_bytes().len(), run));
             }
-            let Some(existing) = existing else {
-                push(added, added.body);
+            counts[SeriesKind::from_stored(added.key.0) as usize] += 1;
+            let Some(existing) = own.next.filter(|series| series.key == added.key) else {
+                writer.push_encoded(added.encoded_name, added.body);
                 continue;
             };
+            own.advance();
             body.clear();
             merge_bodies(existing.body, added.body, &mut body);
-            push(added, &body);
+            writer.push_encoded(added.encoded_name, &body);
         }
-        own.for_each(|series| push(series, series.body));
+        let rewritten = writer.series_bytes();
+        runs.push((rewritten.len(), own.take_while(&mut counts, |_| true)));
+
+        let mut parts = Vec::with_capacity(2 * runs.len());
+        let mut written = 0;
+        for (position, run) in runs {
+            parts.extend([&rewritten[written..position], run]);
+            written = position;
+        }
         UnlimitedSum {
-            window: writer.finish(),
+            window: PackedWindow::from_parts(header, counts.iter().sum::<usize>() as u64, &parts),
             most_of_a_kind: counts.into_iter().max().unwrap_or(0),
         }
     }

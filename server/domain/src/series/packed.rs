@@ -208,8 +208,9 @@ impl WindowWriter {
         }
     }
 
-    pub fn reserve(&mut self, bytes: usize) {
-        self.series.reserve(bytes);
+    /// The series that have been appended.
+    pub fn series_bytes(&self) -> &[u8] {
+        &self.series
     }
 
     /// Appends a series whose first bytes, its kind and names, are encoded already.
@@ -232,15 +233,23 @@ impl WindowWriter {
     }
 
     pub fn finish(self) -> PackedWindow {
-        let mut out = Vec::with_capacity(self.series.len() + 32);
-        out.push(FORMAT_VERSION);
-        put_header(&mut out, self.header, self.count);
-        out.extend(self.series);
-        PackedWindow(out.into())
+        PackedWindow::from_parts(self.header, self.count, &[&self.series])
     }
 }
 
 impl PackedWindow {
+    /// The concatenation of `parts` must be `series_count` encoded series, in order.
+    pub(super) fn from_parts(header: WindowHeader, series_count: u64, parts: &[&[u8]]) -> Self {
+        let length: usize = parts.iter().map(|part| part.len()).sum();
+        let mut out = Vec::with_capacity(length + 32);
+        out.push(FORMAT_VERSION);
+        put_header(&mut out, header, series_count);
+        for part in parts {
+            out.extend_from_slice(part);
+        }
+        Self(out.into())
+    }
+
     pub fn header(&self) -> WindowHeader {
         WindowReader(&self.0).header().unwrap_or_default().0
     }

@@ -62,13 +62,15 @@ impl LeaseRenewer {
         context: &NodeServiceContext,
         node_clock_ms: u64,
     ) -> Result<Option<wire::Lease>, Status> {
-        let state = context.group.stale().state;
-        let limits = state.license_status(clock::group_time_ms(&state)).limits;
+        let (limits, epoch) = context.group.inspect(|state| {
+            let license = state.license_status(clock::group_time_ms(state));
+            (license.limits, state.meta().epoch)
+        });
         let renewal_interval = Duration::from_millis(context.settings.lease_ms / 3);
         if let Some(issued) = &self.issued {
             let is_due = issued.at.elapsed() >= renewal_interval.mul_f64(self.jitter)
                 || issued.limits != limits
-                || issued.epoch != state.meta().epoch
+                || issued.epoch != epoch
                 || self.key_changed;
             let is_backing_off = self
                 .last_attempt
@@ -81,7 +83,7 @@ impl LeaseRenewer {
         self.issued = Some(IssuedLease {
             at: Instant::now(),
             limits,
-            epoch: state.meta().epoch,
+            epoch,
         });
         Ok(sign_lease(context, self.node_id, node_clock_ms))
     }

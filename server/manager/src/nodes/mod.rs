@@ -36,8 +36,10 @@ mod serving;
 mod session;
 mod session_messages;
 mod session_registry;
+mod state_sender;
 mod statistics;
 mod trials;
+mod upload_schedule;
 
 use std::{
     sync::Arc,

@@ -10,13 +10,14 @@ use crate::propose::propose;
 
 /// Builds the message that sets whether the node takes traffic. A node takes traffic until an operator drains it.
 pub fn drain_message(context: &NodeServiceContext, node_id: NodeId) -> wire::Drain {
-    let state = context.group.stale().state;
-    let order = state.drain_order(node_id);
-    wire::Drain {
-        epoch: state.meta().epoch,
-        index: order.map_or(0, |order| order.index),
-        draining: order.is_some_and(|order| order.draining.is_some()),
-    }
+    context.group.inspect(|state| {
+        let order = state.drain_order(node_id);
+        wire::Drain {
+            epoch: state.meta().epoch,
+            index: order.map_or(0, |order| order.index),
+            draining: order.is_some_and(|order| order.draining.is_some()),
+        }
+    })
 }
 
 /// Records the keyring revision that a node has. Proposes nothing if it is unchanged.

@@ -1,15 +1,9 @@
 //! Runs one node's session with the leader, from its hello to its goodbye.
 
-use std::{
-    net::SocketAddr,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use futures::{StreamExt, TryStreamExt, stream::BoxStream};
-use krakend_domain::{
-    NodeCapability, NodeCertificateInfo, NodeId, NodeLabels, NodeProfile, WatchTopic,
-};
+use krakend_domain::{NodeCapability, NodeId, NodeLabels, NodeProfile, WatchTopic};
 use krakend_proto::{
     node as wire,
     node::{manager_message::Message as OutgoingMessage, node_message::Message as IncomingMessage},
@@ -22,26 +16,20 @@ use tonic::Status;
 
 use super::{
     NodeServiceContext,
-    access_sender::AccessSender,
     certificates::{
-        AuthenticatedNode, NodeAuthError, NodeCaller, authenticated_node, is_renewal_due,
-        record as record_certificate, trust_message,
+        AuthenticatedNode, NodeAuthError, NodeCaller, authenticated_node,
+        record as record_certificate,
     },
     duplicate_id,
-    enroll::{gossip_keys, manager_addresses},
-    goodbye, labels,
-    lease::LeaseRenewer,
-    limiter_peers::LimiterPeerSender,
-    operations,
-    orders::ResolvedOrder,
-    profiles,
+    enroll::manager_addresses,
+    goodbye, labels, profiles,
     registration::{SessionAdmission, expect_registered, register},
-    removed_endpoints::RemovedEndpointsSender,
     request_queue::NodeRequestQueue,
     seat_queue::{self, SeatWaitOutcome},
     serving::ServingVersionSender,
     session_messages::{acknowledge, handle_message},
     session_registry::{NodeAddresses, ReportedNodeStatus, SessionGuard},
+    state_sender::{AdmittedNode, StateSender},
     statistics::StatisticsReceiver,
 };
 
@@ -182,15 +170,19 @@ async fn run_session(
     if let Some(applied) = hello.applied {
         acknowledge(context, node_id, applied).await?;
     }
-    let node = SessionNode {
+    let admitted = AdmittedNode {
         node_id,
         certificate: identity.certificate,
+        has_limiter: profile.limiter_port != 0,
+        lease_until_ms: until_ms,
+    };
+    let node = SessionNode {
+        node_id,
         labels,
         profile,
-        access: offer.access,
+        sender: StateSender::new(admitted, offer.access),
     };
-    let leases = LeaseRenewer::new(node_id, until_ms);
-    let message_loop = message_loop(context, node, messages, out, &guard, requests, leases);
+    let message_loop = message_loop(context, node, messages, out, &guard, requests);
     tokio::select! {
         result = message_loop => result,
         () = cancel.cancelled() => Err(Status::aborted("the node opened a newer session")),
@@ -224,10 +216,9 @@ fn detect_duplicate_id(
 /// The node at the other end of a session.
 struct SessionNode {
     node_id: NodeId,
-    certificate: NodeCertificateInfo,
     labels: NodeLabels,
     profile: NodeProfile,
-    access: AccessSender,
+    sender: StateSender,
 }
 
 /// The session's main loop after the welcome: sends orders as they change, and handles the node's messages.
@@ -238,98 +229,34 @@ async fn message_loop(
     out: &SessionSender,
     guard: &SessionGuard<'_>,
     mut requests: NodeRequestQueue,
-    mut leases: LeaseRenewer,
 ) -> Result<(), Status> {
     let SessionNode {
         node_id,
-        certificate,
         labels,
         mut profile,
-        mut access,
+        mut sender,
     } = node;
     // With thousands of nodes, waking every session for every log entry is too costly. Other inputs of an order are checked at
     // the next heartbeat.
-    let mut orders = context.watch.fleet_orders(access.fleet());
+    let mut orders = context.watch.fleet_orders(sender.fleet());
     let mut license = context.watch.receiver(WatchTopic::License);
-    let mut limiter_peers = LimiterPeerSender::default();
-    let mut removed_endpoints = RemovedEndpointsSender::default();
     let mut drains = context.watch.drains();
     let mut leader = context.group.leadership();
     let mut heartbeat = tokio::time::interval(HEARTBEAT_INTERVAL);
-    let mut sent_order = None;
     let mut ring = context.trust.subscribe();
-    let mut trust_sent_at: Option<Instant> = None;
-    let mut sent_keyring_revision = 0;
-    let mut sent_drain = None;
     let mut statistics = StatisticsReceiver::new(context.clone(), node_id);
+    // The node's heartbeats and statistics, which are most of the events, change nothing that it has to be sent.
+    let mut may_have_changes = true;
     loop {
         if !leader.borrow_and_update().is_me {
             return send_message(out, redirect(context)).await;
         }
-        let changed = ring.has_changed().unwrap_or(false);
-        let repeat =
-            trust_sent_at.is_some_and(|at| at.elapsed() > renewal_reminder_interval(context));
-        if trust_sent_at.is_none() || changed || (repeat && is_renewal_due(context, &certificate)) {
-            ring.mark_unchanged();
-            trust_sent_at = Some(Instant::now());
-            send_message(
-                out,
-                OutgoingMessage::Trust(trust_message(context, &certificate)),
-            )
-            .await?;
-            sent_keyring_revision = u64::MAX;
-            leases.key_changed();
-        }
-        // Send the lease after the keys that verify it.
-        if let Some(lease) = leases.next(context, guard.node_clock_ms()).await? {
-            send_message(out, OutgoingMessage::Lease(lease)).await?;
-        }
-        if sent_keyring_revision != context.group.inspect(|state| state.keyring().revision) {
-            let keys = gossip_keys(context);
-            sent_keyring_revision = keys.revision;
-            send_message(out, OutgoingMessage::GossipKeys(keys)).await?;
-        }
-        let drain = operations::drain_message(context, node_id);
-        if sent_drain != Some(drain) {
-            sent_drain = Some(drain);
-            send_message(out, OutgoingMessage::Drain(drain)).await?;
-        }
-        access.send_changes(context, out).await?;
-        let cache = &context.sessions.limiter_peers;
-        let peers = context
-            .group
-            .inspect(|state| limiter_peers.next(cache, state, access.fleet()));
-        if let Some(peers) = peers.filter(|_| profile.limiter_port != 0) {
-            send_message(out, OutgoingMessage::LimiterPeers(peers)).await?;
-        }
-        let cache = &context.sessions.removed_endpoints;
-        let removed = context
-            .group
-            .inspect(|state| removed_endpoints.next(cache, state, access.fleet()));
-        if let Some(removed) = removed {
-            send_message(out, OutgoingMessage::RemovedEndpoints(removed)).await?;
-        }
-        let order = context
-            .group
-            .inspect(|state| ResolvedOrder::for_node(state, node_id));
-        if let Some(order) = order.filter(|order| sent_order != Some(order.key())) {
-            sent_order = Some(order.key());
-            if let Some(refusal) = order
-                .refusal_if_unsupported(context, &guard.announced)
-                .await
-            {
-                acknowledge(context, node_id, refusal).await?;
-                continue;
+        if std::mem::replace(&mut may_have_changes, true) {
+            if ring.has_changed().unwrap_or(false) {
+                ring.mark_unchanged();
+                sender.invalidate_trust();
             }
-            match order.to_wire(context).await {
-                Ok(desired) => send_message(out, OutgoingMessage::Desired(desired)).await?,
-                Err(error) => {
-                    tracing::error!(
-                        "cannot read the version for {}: {error}",
-                        node_id.to_prefixed_string()
-                    )
-                }
-            }
+            sender.send_changes(context, guard, out).await?;
         }
         tokio::select! {
             _ = leader.changed() => {}
@@ -342,10 +269,18 @@ async fn message_loop(
                 expect_registered(context, node_id)?;
                 labels::record(context, node_id, &labels).await;
                 profiles::record(context, node_id, &profile).await;
-                let beat = super::heartbeat(context);
+                let schedule = &context.sessions.upload_schedule;
+                let upload_delay = context.group.inspect(|state| schedule.delay(state, sender.fleet()));
+                let beat = wire::Heartbeat {
+                    upload_delay_ms: upload_delay.as_millis() as u32,
+                    ..super::heartbeat(context)
+                };
                 send_message(out, OutgoingMessage::Heartbeat(beat)).await?;
             }
-            ack = statistics.committed() => send_message(out, ack?).await?,
+            ack = statistics.committed() => {
+                may_have_changes = false;
+                send_message(out, ack?).await?;
+            }
             incoming = messages.try_next() => {
                 let Some(incoming) = incoming? else { return Ok(()) };
                 let Some(incoming) = incoming.message else { continue };
@@ -366,27 +301,24 @@ async fn message_loop(
                 if let IncomingMessage::Statistics(batch) = incoming {
                     guard.record_activity(None);
                     statistics.submit(batch)?;
+                    may_have_changes = false;
                     continue;
                 }
                 if let IncomingMessage::Goodbye(goodbye) = incoming {
                     context.group.inspect(|state| context.sessions.access.forget_stopped(state, node_id));
                     statistics.finish().await;
                     goodbye::archive_samples(context, node_id, &goodbye.request_samples);
-                    goodbye::leave(context, node_id, leases.until_ms(), goodbye.for_good).await?;
+                    goodbye::leave(context, node_id, sender.lease_until_ms(), goodbye.for_good).await?;
                     return send_message(out, OutgoingMessage::Farewell(wire::Farewell {})).await;
                 }
                 if let IncomingMessage::Heartbeat(beat) = &incoming {
                     profiles::update(&mut profile, beat);
+                    may_have_changes = false;
                 }
-                handle_message(context, node_id, access.fleet(), guard, incoming).await?;
+                handle_message(context, node_id, sender.fleet(), guard, incoming).await?;
             }
         }
     }
-}
-
-/// How often a node is reminded to renew a certificate that is due.
-fn renewal_reminder_interval(context: &NodeServiceContext) -> Duration {
-    Duration::from_millis(context.trust.lifetime.lifetime_ms / 12).min(Duration::from_secs(600))
 }
 
 pub(super) fn redirect(context: &NodeServiceContext) -> OutgoingMessage {

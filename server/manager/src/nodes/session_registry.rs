@@ -29,6 +29,7 @@ use super::{
     sample_archives::SampleArchives,
     seat_queue::SeatQueue,
     seat_waiters::SeatlessNode,
+    upload_schedule::UploadSchedule,
 };
 
 /// A session counts as silent after this long without a message.
@@ -59,6 +60,7 @@ pub struct SessionRegistry {
     pub access: AccessReports,
     pub(super) limiter_peers: LimiterPeerCache,
     pub(super) removed_endpoints: RemovedEndpointsCache,
+    pub(super) upload_schedule: UploadSchedule,
 }
 
 /// Limits the statistics that are proposed concurrently, in units of [`BYTES_PER_PERMIT`].

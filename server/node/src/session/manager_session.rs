@@ -13,7 +13,7 @@ use krakend_proto::node::manager_message::Message as Inbound;
 use krakend_proto::node::node_message::Message as Outbound;
 use krakend_proto::node::question::Question as OperationRequest;
 use krakend_proto::node::{self as wire, NodeMessage};
-use krakend_proto::uuid_from;
+use krakend_proto::{time_until_upload, uuid_from};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -84,6 +84,7 @@ impl ManagerSession<'_> {
             if let Some(leader) = state.leader_to_probe.take() {
                 leader_reachable = wait_until_reachable(node, leader).boxed();
             }
+            let upload_wait = self.upload_wait(&state);
             tokio::select! {
                 message = incoming.try_next() => {
                     let message = message.map_err(|status| SessionEndReason::Lost(describe_status(&status)))?;
@@ -96,6 +97,7 @@ impl ManagerSession<'_> {
                 leader = &mut leader_reachable, if !self.is_leaving() => return Err(SessionEndReason::LeaderReachable(leader)),
                 _ = ticks.tick() => self.heartbeat(&state)?,
                 Ok(()) = spooled.changed() => {}
+                () = tokio::time::sleep(upload_wait), if !upload_wait.is_zero() => {}
                 Ok(()) = phase.changed() => {}
                 Ok(()) = reconnect.changed() => return Err(SessionEndReason::Reconnect),
                 Ok(()) = file.changed() => {}
@@ -187,7 +189,10 @@ impl ManagerSession<'_> {
             }
             Inbound::GossipKeys(ring) => return self.on_keys(&ring, state),
             Inbound::Trust(trust) => self.on_trust(&trust, state),
-            Inbound::Heartbeat(_) => state.awaits_seat = state.term.is_none(),
+            Inbound::Heartbeat(heartbeat) => {
+                state.awaits_seat = state.term.is_none();
+                state.upload_delay_ms = heartbeat.upload_delay_ms;
+            }
             Inbound::Drain(drain) => self.node.operations.apply_drain(&drain),
             Inbound::Question(request) => self.reply(request, state),
             Inbound::AccessChanges(changes) => self.on_access_changes(changes, state),
@@ -335,9 +340,17 @@ impl ManagerSession<'_> {
         }
     }
 
+    /// A node that is stopping uploads its last statistics at once.
+    fn upload_wait(&self, state: &SessionState) -> Duration {
+        if self.is_leaving() {
+            return Duration::ZERO;
+        }
+        time_until_upload(crate::clock::wall_ms(), state.upload_delay_ms)
+    }
+
     fn send_statistics(&self, state: &mut SessionState) -> Result<(), SessionEndReason> {
         let busy = state.in_flight.is_some() || state.goodbye_at.is_some();
-        if busy || !self.node.lease.is_valid() {
+        if busy || !self.node.lease.is_valid() || !self.upload_wait(state).is_zero() {
             return Ok(());
         }
         let Some(batch) = self.node.spool.next_batch() else {

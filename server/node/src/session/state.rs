@@ -32,6 +32,8 @@ pub(super) struct SessionState {
     pub(super) leader_to_probe: Option<String>,
     /// The stream and last sequence number of the unacknowledged statistics batch. Only one batch is in flight at a time.
     pub(super) in_flight: Option<(Uuid, u64)>,
+    /// From the leader's latest heartbeat.
+    pub(super) upload_delay_ms: u32,
     pub(super) renewing: Option<JoinHandle<()>>,
     pub(super) leaving_since: Option<Instant>,
     pub(super) goodbye_at: Option<Instant>,
@@ -62,6 +64,7 @@ impl SessionState {
             last_stall: None,
             leader_to_probe: None,
             in_flight: None,
+            upload_delay_ms: 0,
             renewing: None,
             leaving_since: None,
             goodbye_at: None,

@@ -98,7 +98,7 @@ impl WriteBehind {
 
     /// Notifies the writer thread that entries of this size were applied.
     pub(crate) fn record_applied(&self, bytes: u64) {
-        self.pacer.record_applied(bytes);
+        self.pacer.record_applied(bytes, self.bytes());
     }
 
     /// Has the changes written without waiting for more statistics.

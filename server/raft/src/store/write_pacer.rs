@@ -17,7 +17,10 @@ const MAX_BATCH_DELAY: Duration = Duration::from_secs(5);
 const STATISTICS_BYTES_PER_SECOND: u64 = 4 * 1024;
 const MAX_STATISTICS_DELAY: Duration = Duration::from_secs(600);
 /// Statistics delay a batch only until entries of this size have been applied, which bounds the replay.
-const MAX_REPLAY_BYTES: u64 = 8 * 1024 * 1024;
+const MIN_REPLAY_LIMIT_BYTES: u64 = 8 * 1024 * 1024;
+/// The limit is at least the state's size divided by this. Every batch rewrites the open windows of all fleets, so with a fixed
+/// limit the writes would grow with the square of their number.
+const REPLAY_LIMIT_DIVISOR: u64 = 8;
 
 /// How long the writer waits after a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,10 +73,11 @@ struct PacerState {
 }
 
 impl WritePacer {
-    pub(super) fn record_applied(&self, bytes: u64) {
+    pub(super) fn record_applied(&self, bytes: u64, state_bytes: u64) {
+        let replay_limit = MIN_REPLAY_LIMIT_BYTES.max(state_bytes / REPLAY_LIMIT_DIVISOR);
         let mut state = self.state.lock();
         state.applied_bytes += bytes;
-        let has_become_urgent = !state.is_urgent && state.applied_bytes >= MAX_REPLAY_BYTES;
+        let has_become_urgent = !state.is_urgent && state.applied_bytes >= replay_limit;
         if has_become_urgent || !state.is_dirty {
             state.is_dirty = true;
             state.is_urgent |= has_become_urgent;
@@ -135,12 +139,22 @@ mod tests {
             optional: Duration::from_secs(86_400),
         };
         let pacer = WritePacer::default();
-        pacer.record_applied(MAX_REPLAY_BYTES / 2);
+        pacer.record_applied(MIN_REPLAY_LIMIT_BYTES / 2, 0);
         assert!(!pacer.state.lock().is_urgent);
-        pacer.record_applied(MAX_REPLAY_BYTES / 2);
+        pacer.record_applied(MIN_REPLAY_LIMIT_BYTES / 2, 0);
         assert!(!pacer.wait(endless));
         assert!(!pacer.state.lock().is_urgent);
         pacer.write_soon();
         assert!(!pacer.wait(endless));
+    }
+
+    #[test]
+    fn a_larger_state_allows_a_longer_replay() {
+        let state_bytes = 2 * MIN_REPLAY_LIMIT_BYTES * REPLAY_LIMIT_DIVISOR;
+        let pacer = WritePacer::default();
+        pacer.record_applied(MIN_REPLAY_LIMIT_BYTES, state_bytes);
+        assert!(!pacer.state.lock().is_urgent);
+        pacer.record_applied(MIN_REPLAY_LIMIT_BYTES, state_bytes);
+        assert!(pacer.state.lock().is_urgent);
     }
 }

@@ -12,7 +12,7 @@ use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 
-const MAX_RESPONSE_BYTES: usize = 4 << 20;
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 /// The values that a manager accepts in `x-request-timeout-ms`.
 const TIMEOUT_RANGE_MS: std::ops::RangeInclusive<u128> = 100..=60_000;
 

@@ -8,12 +8,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use krakend_domain::{EndpointSample, LatencySketch, MINUTE_MS, NodeCapability, StatisticsSample};
-use krakend_proto::encode_sample;
 use krakend_proto::join::{DirectDialer, JoinToken, ManagerConnection, connect, enrolment_tls};
 use krakend_proto::node::manager_message::Message as InboundMessage;
 use krakend_proto::node::node_message::Message as OutboundMessage;
 use krakend_proto::node::{self as wire, NodeMessage};
 use krakend_proto::tls::{TlsMaterial, TrustedTime, client_config};
+use krakend_proto::{encode_sample, time_until_upload};
 use rand::{Rng, RngCore};
 use rcgen::{CertificateParams, KeyPair};
 use tokio::sync::mpsc;
@@ -199,12 +199,16 @@ impl SimulatedNode {
             Instant::now() + first_sample,
             Duration::from_millis(SAMPLE_PERIOD_MS),
         );
-        let mut unsent = Vec::new();
+        // A sample is generated only when it is sent, because all simulated nodes share the managers' cores.
+        let mut unsent_ends_ms = Vec::new();
         let mut in_flight = 0;
         let mut generator = SampleGenerator::new(self.samples.clone());
         let mut is_welcomed = false;
+        let mut upload_delay_ms = 0;
         loop {
+            let upload_wait = time_until_upload(now_ms(), upload_delay_ms);
             tokio::select! {
+                () = tokio::time::sleep(upload_wait), if !upload_wait.is_zero() => {}
                 message = incoming.message() => {
                     match message?.and_then(|message| message.message) {
                         Some(InboundMessage::Welcome(welcome)) => {
@@ -235,6 +239,7 @@ impl SimulatedNode {
                             self.observer.update(self.number, |node| node.access_revision = cursor.revision);
                             send(OutboundMessage::AccessConfirmed(cursor))?;
                         }
+                        Some(InboundMessage::Heartbeat(heartbeat)) => upload_delay_ms = heartbeat.upload_delay_ms,
                         Some(InboundMessage::GossipKeys(ring)) => {
                             if let Some(membership) = &mut membership {
                                 membership.set_keys(&ring)?;
@@ -251,11 +256,16 @@ impl SimulatedNode {
                     }
                     send(OutboundMessage::Heartbeat(wire::Heartbeat { ready: true, ..Default::default() }))?;
                 }
-                _ = sampling.tick(), if self.backlog.samples == 0 => unsent.push(generator.latest_sample()),
+                _ = sampling.tick(), if self.backlog.samples == 0 => unsent_ends_ms.push(now_ms() / SAMPLE_PERIOD_MS * SAMPLE_PERIOD_MS),
             }
-            if is_welcomed && in_flight == 0 && !unsent.is_empty() {
-                in_flight = unsent.len() as u64;
-                send(generator.batch(std::mem::take(&mut unsent)))?;
+            let may_upload = time_until_upload(now_ms(), upload_delay_ms).is_zero();
+            if is_welcomed && may_upload && in_flight == 0 && !unsent_ends_ms.is_empty() {
+                in_flight = unsent_ends_ms.len() as u64;
+                let samples = unsent_ends_ms
+                    .drain(..)
+                    .map(|end_ms| generator.sample(end_ms - SAMPLE_PERIOD_MS, SAMPLE_PERIOD_MS))
+                    .collect();
+                send(generator.batch(samples))?;
             }
         }
     }
@@ -304,12 +314,6 @@ impl SampleGenerator {
             stream,
             seq: 0,
         }
-    }
-
-    /// Returns a sample of the last ten seconds. As on a real node, a sample never crosses a minute boundary.
-    fn latest_sample(&mut self) -> Bytes {
-        let end_ms = now_ms() / SAMPLE_PERIOD_MS * SAMPLE_PERIOD_MS;
-        self.sample(end_ms - SAMPLE_PERIOD_MS, SAMPLE_PERIOD_MS)
     }
 
     /// Returns the oldest batch of a backlog that ends now.
