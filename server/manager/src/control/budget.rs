@@ -3,13 +3,15 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use krakend_domain::{BudgetObservation, ClusterState, Command, plan_budget};
+use krakend_domain::{BudgetObservation, ClusterState, Command, NodeState, plan_budget};
 
 use super::ControlLoopContext;
 
 const MIN_PLAN_INTERVAL: Duration = Duration::from_secs(1);
 /// Estimating the state's size visits every version, so the interval is at least this multiple of the time that it took.
 const PLAN_INTERVAL_FACTOR: u32 = 200;
+/// The leader's memory for one node's session, most of which is the buffers of TLS, HTTP/2 and gRPC.
+const SESSION_BYTES: u64 = 100_000;
 
 /// Plans the budget periodically.
 #[derive(Debug, Default)]
@@ -33,14 +35,16 @@ impl BudgetPlanner {
         if self.next_plan.is_some_and(|next| started < next) {
             return commands;
         }
-        let cache_bytes = control.alarm_cache_bytes.load(Ordering::Relaxed)
-            + control.sessions.live_statistics.bytes();
+        let active_nodes = state.nodes().filter(|node| node.state == NodeState::Active);
+        let leader_bytes = control.alarm_cache_bytes.load(Ordering::Relaxed)
+            + control.sessions.live_statistics.bytes()
+            + active_nodes.count() as u64 * SESSION_BYTES;
         let observed = BudgetObservation {
             leader: control.settings.name.clone(),
             voters: control.group.voter_capacities(),
             configured_bytes: control.settings.statistics_max_bytes,
-            // The budget reserves memory for two states, but the caches exist once.
-            other_bytes: state.estimate_other_bytes() + cache_bytes / 2,
+            // The budget reserves memory for two states, but caches and sessions exist once.
+            other_bytes: state.estimate_other_bytes() + leader_bytes / 2,
         };
         commands.extend(plan_budget(state, &observed));
         let interval = MIN_PLAN_INTERVAL.max(started.elapsed() * PLAN_INTERVAL_FACTOR);
