@@ -3,6 +3,7 @@
 mod access;
 mod frame;
 mod sample;
+mod statistics_parts;
 mod upload_delay;
 
 /// The gRPC service that managers offer to nodes on 7000/tcp.
@@ -28,4 +29,5 @@ pub use sample::{
     MAX_SAMPLE_BYTES, SampleError, decode_sample, decode_served_sample, encode_sample,
     encode_served_sample,
 };
+pub use statistics_parts::StatisticsAssembler;
 pub use upload_delay::{MAX_UPLOAD_DELAY, time_until_upload};

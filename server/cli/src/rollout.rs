@@ -3,6 +3,7 @@
 mod by_node;
 pub mod describe;
 mod details;
+pub mod fleet_lines;
 pub mod follow;
 pub mod lookup;
 pub mod progress;

@@ -12,8 +12,8 @@ use super::{
     node_lookup,
     output::{EXIT_DEGRADED, ExitCodeError, OutputFormat},
     rollout::{
-        describe,
-        progress::{VersionProgress, count_live_nodes, is_live, progress_line, version_progress},
+        fleet_lines::{FleetRolloutStatus, fleet_lines},
+        progress::{count_live_nodes, is_live, version_progress},
     },
     table::{HighlightColour, has_colours, highlighted},
     tables::{plural, variant_name},
@@ -23,14 +23,6 @@ use super::{
 const STATUS_PATH: &str = "/v1/status?consistency=stale";
 /// The timeout for querying each manager after the first one reported no leader.
 const LEADER_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// A fleet's version progress, together with its staged rollout.
-#[derive(Serialize)]
-struct FleetRolloutStatus {
-    #[serde(flatten)]
-    rollout: VersionProgress,
-    staged: Option<api::RolloutSummary>,
-}
 
 /// The replication lag of the manager that is furthest behind the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -265,9 +257,9 @@ fn format_summary(summary: &StatusSummary) -> String {
     if let Some(lag) = behind.filter(|lag| lag.entries > 0) {
         lines.insert(4, lag_line(lag));
     }
-    for (index, rollout) in summary.rollouts.iter().enumerate() {
+    for (index, line) in fleet_lines(&summary.rollouts).iter().enumerate() {
         let label = if index == 0 { "Rollout" } else { "" };
-        lines.push(format!("{label:<11}{}", fleet_status_line(rollout)));
+        lines.push(format!("{label:<11}{line}"));
     }
     lines.push(format!(
         "Licence    {}, {} of {} seats in use{days_left}",
@@ -340,20 +332,6 @@ fn alarm_lines(status: &api::GroupStatus, colours: bool) -> Vec<String> {
     lines
 }
 
-/// Formats a fleet's rollout line. A running, waiting or failed staged rollout shows its own status message, because nodes
-/// without the newest version are then not pending.
-fn fleet_status_line(status: &FleetRolloutStatus) -> String {
-    let is_noteworthy =
-        |it: &&api::RolloutSummary| it.phase != api::RolloutPhase::Complete || it.reason.is_some();
-    match status.staged.as_ref().filter(is_noteworthy) {
-        Some(staged) => {
-            let line = describe::status_line(staged).replace(['\n', '\r'], " ");
-            format!("{}: {line}", staged.fleet)
-        }
-        None => progress_line(&status.rollout),
-    }
-}
-
 fn lag_line(lag: &ReplicationLag) -> String {
     let entries = plural(lag.entries, "entry");
     let time = lag.ms.map_or(String::new(), |ms| format!(", {ms} ms"));
@@ -378,28 +356,6 @@ mod tests {
         let counts = refusals(&[node(2, 1), node(1, 2), node(1, 2)]);
         let counts = Vec::from_iter(counts.iter().map(|it| (it.version, it.nodes)));
         assert_eq!(counts, [(1, 1), (2, 2)]);
-    }
-
-    #[test]
-    fn a_staged_rollout_is_reported_until_it_has_succeeded() {
-        let line_for = |phase| {
-            fleet_status_line(&FleetRolloutStatus {
-                rollout: VersionProgress {
-                    fleet: "edge".into(),
-                    version: Some(2),
-                    nodes: 3,
-                    applied: 3,
-                    refused: 0,
-                },
-                staged: Some(test_support::summary(phase, &[])),
-            })
-        };
-        let failed = line_for(api::RolloutPhase::RolledBack);
-        assert_eq!(failed, "edge: rollout 7: its sentence");
-        assert_eq!(
-            line_for(api::RolloutPhase::Complete),
-            "edge: v2 on 3 of 3 nodes"
-        );
     }
 
     #[test]

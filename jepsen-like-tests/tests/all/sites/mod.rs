@@ -244,3 +244,36 @@ async fn slow_link_carries_a_version_for_longer_than_any_timeout_without_losing_
     ensure!(bytes < NODES * 600_000, "{bytes} bytes were sent");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_link_carries_a_large_sample_without_the_node_looking_dead() -> Result<()> {
+    const ENDPOINTS: usize = 1_000;
+    let group = ManagerGroup::start(1).await?;
+    let proxy = SiteProxy::start(node_ports(&group)).await?;
+    let fleet = TestFleet::join(group, |_| proxy.node_settings() + "\ngossip: false").await?;
+    let endpoints = (0..ENDPOINTS).map(|number| {
+        json!({"endpoint": format!("/e{number}"), "backend": [{"url_pattern": format!("/users/{number}")}]})
+    });
+    let document = json!({"version": 3, "host": [fleet.backend.url()], "endpoints": Vec::from_iter(endpoints)});
+    fleet.publish(&document, "--wait", 0).await?;
+    let uploaded_before = proxy.link.uploaded_bytes.load(Ordering::Relaxed);
+    proxy.link.upload_rate.store(8_000, Ordering::Relaxed);
+    for number in 0..ENDPOINTS {
+        let request = HttpRequest::get(format!("/e{number}"));
+        request.send(fleet.pool.public(0), TIMEOUT).await?;
+    }
+    until("the requests are counted", 3 * TIMEOUT, || async {
+        let statistics = fleet.get("/v1/statistics?range_s=600&top=1").await?;
+        let is_counted = statistics["totals"]["requests"].as_u64() >= Some(ENDPOINTS as u64);
+        Ok(PollResult::ready_if(is_counted, &statistics["totals"]))
+    })
+    .await?;
+    let uploaded = proxy.link.uploaded_bytes.load(Ordering::Relaxed) - uploaded_before;
+    // Without compression, the samples have over 400 kB.
+    ensure!(uploaded < 100_000, "{uploaded} bytes were sent");
+    let events = fleet
+        .get("/v1/events?history=true&kind=node_unreachable")
+        .await?;
+    ensure!(events["events"] == json!([]), "{events}");
+    Ok(())
+}

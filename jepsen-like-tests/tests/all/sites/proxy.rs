@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::tcp::OwnedWriteHalf;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
@@ -19,6 +20,9 @@ pub struct Link {
     /// The bytes a second towards the nodes; 0 for no limit.
     pub rate: AtomicUsize,
     pub downloaded_bytes: AtomicUsize,
+    /// The same towards the managers.
+    pub upload_rate: AtomicUsize,
+    pub uploaded_bytes: AtomicUsize,
     pub tunnels: AtomicUsize,
 }
 
@@ -83,25 +87,31 @@ async fn tunnel(
     }
     let server = TcpStream::connect(target).await?;
     server.set_nodelay(true)?;
-    let (mut from_server, mut to_server) = server.into_split();
+    let (from_server, to_server) = server.into_split();
     to_client.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await?;
     link.tunnels.fetch_add(1, Ordering::Relaxed);
-    let download = async {
-        let mut buffer = [0; 1_500];
-        loop {
-            let length = from_server.read(&mut buffer).await?;
-            ensure!(length > 0, "closed");
-            let rate = link.rate.load(Ordering::Relaxed);
-            if rate > 0 {
-                tokio::time::sleep(Duration::from_secs_f64(length as f64 / rate as f64)).await;
-            }
-            to_client.write_all(&buffer[..length]).await?;
-            link.downloaded_bytes.fetch_add(length, Ordering::Relaxed);
-        }
-    };
     tokio::select! {
-        result = download => result,
-        _ = tokio::io::copy(&mut from_client, &mut to_server) => Ok(()),
+        result = copy_at_rate(from_server, to_client, &link.rate, &link.downloaded_bytes) => result,
+        result = copy_at_rate(from_client, to_server, &link.upload_rate, &link.uploaded_bytes) => result,
         _ = allowed.wait_for(|allowed| !allowed.contains(&target)) => Ok(()),
+    }
+}
+
+async fn copy_at_rate(
+    mut source: impl AsyncRead + Unpin,
+    mut destination: OwnedWriteHalf,
+    rate: &AtomicUsize,
+    copied_bytes: &AtomicUsize,
+) -> Result<()> {
+    let mut buffer = [0; 1_500];
+    loop {
+        let length = source.read(&mut buffer).await?;
+        ensure!(length > 0, "closed");
+        let rate = rate.load(Ordering::Relaxed);
+        if rate > 0 {
+            tokio::time::sleep(Duration::from_secs_f64(length as f64 / rate as f64)).await;
+        }
+        destination.write_all(&buffer[..length]).await?;
+        copied_bytes.fetch_add(length, Ordering::Relaxed);
     }
 }

@@ -78,7 +78,7 @@ impl RemoveNodesArgs {
             "no node matches: nothing was revoked".to_owned()
         } else {
             format!(
-                "revoked {}; a valid join secret or token would still enrol a new node",
+                "revoked {}; if it has a valid join secret or token, it enrols again as a new node",
                 names.join(", ")
             )
         };

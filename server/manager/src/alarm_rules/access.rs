@@ -55,8 +55,13 @@ fn limiter_status(state: &ClusterState, node: &NodeRecord) -> LimiterStatus {
         .unwrap_or_default()
 }
 
-/// A node that the leader cannot reach may be dead, or may go on serving behind a partition.
+/// A node that the leader cannot reach may be dead, or may go on serving behind a partition. If it reaches none, they may well
+/// reach each other.
 fn partitioned(state: &ClusterState, fleet: &FleetName, now: Millis) -> Option<ActiveAlarm> {
+    let mut nodes = state.nodes_of(fleet);
+    if !nodes.any(|node| node.state == NodeState::Active) {
+        return None;
+    }
     let affected =
         state
             .nodes_of(fleet)
@@ -87,4 +92,26 @@ fn partitioned(state: &ClusterState, fleet: &FleetName, now: Millis) -> Option<A
             .value(IncidentValue::count(count as u64))
             .advice(". Open UDP port 7002, or that of `limits_listen`, between the fleet's nodes; `nodes log` shows if a node cannot listen on it"),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use krakend_domain::{Command, GatewayKind, NodeProfile};
+
+    use super::*;
+    use crate::test_support::TestGroup;
+
+    #[test]
+    fn nothing_is_known_of_the_limits_of_a_fleet_that_is_unreachable_as_a_whole() {
+        let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
+        let node_id = group.state.nodes().next().expect("a node").id;
+        let profile = NodeProfile {
+            limiter_status: LimiterStatus::CutOff,
+            ..NodeProfile::default()
+        };
+        group.apply(Command::SetNodeProfile { node_id, profile });
+        assert_eq!(alarms(&group.state, 0).len(), 1);
+        group.set_node_state(NodeState::Unreachable);
+        assert_eq!(alarms(&group.state, 0).len(), 0);
+    }
 }

@@ -16,11 +16,12 @@ use crate::{
 };
 
 /// Instructions printed after a restore or a recovery.
-const NEXT_STEPS: [&str; 4] = [
+const NEXT_STEPS: [&str; 5] = [
     "Next steps:",
     "  1. Start this manager, with the same group secret as before.",
     "  2. Move the data directories of all other managers away, keeping the group secret, and start them: they join it empty.",
     "  3. Nodes reconnect if they know its address; otherwise add it to their `seed`.",
+    "  4. Revoke again any node, join token or API token whose revocation this state lacks.",
 ];
 
 /// Flags that select a manager's data directory.

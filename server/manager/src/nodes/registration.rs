@@ -49,7 +49,7 @@ pub fn expect_registered(context: &NodeServiceContext, node_id: NodeId) -> Resul
         return Ok(());
     }
     Err(Status::aborted(
-        "this node was removed: it must register again",
+        "this node was marked down or removed: it must register again",
     ))
 }
 

@@ -163,6 +163,7 @@ async fn run_session(
         managers: manager_addresses(context),
         relayed_by: identity.relayed_by.unwrap_or_default(),
         leader: context.settings.manager_node().node_address,
+        accepts_statistics_parts: true,
     };
     send_message(out, OutgoingMessage::Welcome(welcome)).await?;
     record_certificate(context, node_id, identity.certificate).await?;
@@ -301,6 +302,12 @@ async fn message_loop(
                 if let IncomingMessage::Statistics(batch) = incoming {
                     guard.record_activity(None);
                     statistics.submit(batch)?;
+                    may_have_changes = false;
+                    continue;
+                }
+                if let IncomingMessage::StatisticsPart(part) = incoming {
+                    guard.record_activity(None);
+                    statistics.add_part(&part)?;
                     may_have_changes = false;
                     continue;
                 }

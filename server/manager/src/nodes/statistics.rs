@@ -7,8 +7,8 @@ use krakend_domain::{
     SampleStreamId,
 };
 use krakend_proto::{
-    decode_served_sample, node as wire, node::manager_message::Message as OutgoingMessage,
-    uuid_from,
+    StatisticsAssembler, decode_served_sample, node as wire,
+    node::manager_message::Message as OutgoingMessage, uuid_from,
 };
 use krakend_raft::ProposeError;
 use tokio_util::task::AbortOnDropHandle;
@@ -28,6 +28,7 @@ const READ_ONLY_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct StatisticsReceiver {
     context: Arc<NodeServiceContext>,
     node_id: NodeId,
+    parts: StatisticsAssembler,
     /// There is at most one, because a node waits for the acknowledgement before it sends the next batch.
     in_flight: Option<AbortOnDropHandle<Result<OutgoingMessage, Status>>>,
 }
@@ -37,7 +38,15 @@ impl StatisticsReceiver {
         Self {
             context,
             node_id,
+            parts: StatisticsAssembler::default(),
             in_flight: None,
+        }
+    }
+
+    pub(super) fn add_part(&mut self, part: &wire::StatisticsPart) -> Result<(), Status> {
+        match self.parts.add(part)? {
+            Some(batch) => self.submit(batch),
+            None => Ok(()),
         }
     }
 

@@ -249,6 +249,7 @@ impl ManagerSession<'_> {
 
     fn handle_welcome(&mut self, welcome: &wire::Welcome, state: &mut SessionState) {
         (state.term, state.confirmed_access) = (Some(welcome.term), None);
+        state.accepts_statistics_parts = welcome.accepts_statistics_parts;
         self.node.store.clear_copied_flag();
         self.selector.update_managers(&welcome.managers);
         self.selector.on_welcome(self.address, &welcome.leader);
@@ -256,7 +257,8 @@ impl ManagerSession<'_> {
         if let Some(membership) = self.membership.and_then(Membership::gossip) {
             membership.update_managers(&welcome.managers);
         }
-        let (address, term) = (self.address.to_owned(), welcome.term);
+        let mut address = self.address.to_owned();
+        let term = welcome.term;
         if welcome.relayed_by.is_empty() {
             tracing::info!("joined: the manager at {address} leads in term {term}");
         } else {
@@ -266,6 +268,7 @@ impl ManagerSession<'_> {
                 welcome.leader
             );
             state.leader_to_probe = Some(welcome.leader.clone());
+            address.clone_from(&welcome.leader);
         }
         self.node
             .status
@@ -357,10 +360,15 @@ impl ManagerSession<'_> {
             return Ok(());
         };
         state.in_flight = Some((batch.stream, batch.through_seq));
-        state.send(Outbound::Statistics(wire::StatisticsBatch {
+        let batch = wire::StatisticsBatch {
             stream: batch.stream.as_bytes().to_vec().into(),
             samples: batch.samples.into_iter().map(Into::into).collect(),
-        }))
+        };
+        if !state.accepts_statistics_parts {
+            return state.send(Outbound::Statistics(batch));
+        }
+        let mut messages = batch.into_messages().into_iter();
+        messages.try_for_each(|message| state.send(message))
     }
 
     /// Sends the goodbye once the final statistics are committed or have timed out.

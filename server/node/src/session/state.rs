@@ -34,6 +34,7 @@ pub(super) struct SessionState {
     pub(super) in_flight: Option<(Uuid, u64)>,
     /// From the leader's latest heartbeat.
     pub(super) upload_delay_ms: u32,
+    pub(super) accepts_statistics_parts: bool,
     pub(super) renewing: Option<JoinHandle<()>>,
     pub(super) leaving_since: Option<Instant>,
     pub(super) goodbye_at: Option<Instant>,
@@ -65,6 +66,7 @@ impl SessionState {
             leader_to_probe: None,
             in_flight: None,
             upload_delay_ms: 0,
+            accepts_statistics_parts: false,
             renewing: None,
             leaving_since: None,
             goodbye_at: None,

@@ -204,6 +204,7 @@ impl SimulatedNode {
         let mut in_flight = 0;
         let mut generator = SampleGenerator::new(self.samples.clone());
         let mut is_welcomed = false;
+        let mut accepts_parts = false;
         let mut upload_delay_ms = 0;
         loop {
             let upload_wait = time_until_upload(now_ms(), upload_delay_ms);
@@ -214,6 +215,7 @@ impl SimulatedNode {
                         Some(InboundMessage::Welcome(welcome)) => {
                             self.observer.update(self.number, |node| node.term = welcome.term);
                             is_welcomed = true;
+                            accepts_parts = welcome.accepts_statistics_parts;
                             if self.backlog.samples > 0 {
                                 send(generator.backlog_batch(self.backlog))?;
                             }
@@ -265,7 +267,12 @@ impl SimulatedNode {
                     .drain(..)
                     .map(|end_ms| generator.sample(end_ms - SAMPLE_PERIOD_MS, SAMPLE_PERIOD_MS))
                     .collect();
-                send(generator.batch(samples))?;
+                let batch = generator.batch(samples);
+                if accepts_parts {
+                    batch.into_messages().into_iter().try_for_each(send)?;
+                } else {
+                    send(OutboundMessage::Statistics(batch))?;
+                }
             }
         }
     }
@@ -323,14 +330,14 @@ impl SampleGenerator {
         let samples = (0..backlog.samples.min(backlog.batch_size))
             .map(|position| self.sample(begin_ms + position * spacing_ms, MINUTE_MS));
         let samples = samples.collect();
-        self.batch(samples)
+        OutboundMessage::Statistics(self.batch(samples))
     }
 
-    fn batch(&self, samples: Vec<Bytes>) -> OutboundMessage {
-        OutboundMessage::Statistics(wire::StatisticsBatch {
+    fn batch(&self, samples: Vec<Bytes>) -> wire::StatisticsBatch {
+        wire::StatisticsBatch {
             stream: self.stream.to_vec().into(),
             samples,
-        })
+        }
     }
 
     fn sample(&mut self, start_ms: u64, length_ms: u64) -> Bytes {
