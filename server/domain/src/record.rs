@@ -131,6 +131,7 @@ pub enum RecordKey {
     Owner(FleetName, crate::Owner),
     ChangeCounters(FleetName),
     NodeConditions(NodeId),
+    LastFoldedFleet,
 }
 
 /// A persisted record that cannot be read.
@@ -227,6 +228,7 @@ impl RecordKey {
             Self::AccessEntry(..) => "access entry",
             Self::ApiKeyUsage(..) => "usage of a key",
             Self::ClosedWindows => "closed windows",
+            Self::LastFoldedFleet => "last folded fleet",
             Self::Budget => "budget",
             Self::TokenDetails(_) => "token details",
             Self::AccessSettings => "access settings",

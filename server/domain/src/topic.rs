@@ -104,6 +104,7 @@ impl WatchTopic {
             | RecordKey::IdempotencyAge(..)
             | RecordKey::SeriesMeta
             | RecordKey::ClosedWindows
+            | RecordKey::LastFoldedFleet
             | RecordKey::Budget
             | RecordKey::AuditAnchor
             | RecordKey::TrailAnchor(_)

@@ -44,7 +44,7 @@ impl<'a> StoredWindowRef<'a> {
         PackedWindow(self.to_bytes())
     }
 
-    pub(super) fn packed_len(self) -> u64 {
+    pub fn packed_len(self) -> u64 {
         let reader = CompactReader::new(self.bytes());
         reader.map_or(self.bytes().len() as u64, |reader| reader.packed_len)
     }

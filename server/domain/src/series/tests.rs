@@ -2,6 +2,7 @@
 
 mod closing;
 mod eviction;
+mod folding;
 mod live;
 mod queries;
 mod stale_series;
@@ -43,20 +44,24 @@ impl TestCluster {
             by: "admin".into(),
         });
         for node in 1..=2 {
-            group.apply(Command::RegisterNode(NodeRegistration {
-                node_id: id(node),
-                store_id: Uuid::from_u128(node),
-                fleet: FleetName::default_fleet(),
-                name: format!("node-{node}"),
-                gateway_address: String::new(),
-                gossip_address: String::new(),
-                gateway: GatewayKind::Embedded,
-                gateway_version: String::new(),
-                version: String::new(),
-                lease_until_ms: u64::MAX,
-            }));
+            group.register(node, FleetName::default_fleet());
         }
         group
+    }
+
+    fn register(&mut self, node: u128, fleet: FleetName) {
+        self.apply(Command::RegisterNode(NodeRegistration {
+            node_id: id(node),
+            store_id: Uuid::from_u128(node),
+            fleet,
+            name: format!("node-{node}"),
+            gateway_address: String::new(),
+            gossip_address: String::new(),
+            gateway: GatewayKind::Embedded,
+            gateway_version: String::new(),
+            version: String::new(),
+            lease_until_ms: u64::MAX,
+        }));
     }
 
     pub fn apply(&mut self, command: Command) -> crate::ApplyOutcome {

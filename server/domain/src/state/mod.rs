@@ -20,6 +20,7 @@ mod exchanged_tokens;
 mod expired_tokens;
 mod fleet_rules;
 mod fleets;
+mod folding;
 mod former_nodes;
 mod forming;
 mod gateway_certificates;
@@ -126,6 +127,8 @@ pub struct ClusterState {
     pub(crate) keyring_acks: OrdMap<NodeId, u64>,
     pub(crate) series: WindowStore,
     pub(crate) series_meta: SeriesMeta,
+    /// The fleets up to this one have folded the minute at [`SeriesMeta::folded_until_ms`] already.
+    pub(crate) last_folded_fleet: Option<FleetName>,
     pub(crate) budget: Option<crate::StateBudget>,
     pub(crate) metrics_addresses: OrdMap<NodeId, String>,
     /// One chain for each [`crate::AuditTrail`], in its order.

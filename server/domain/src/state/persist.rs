@@ -69,6 +69,7 @@ impl ClusterState {
                 let closed = &self.series.closed_through;
                 (!closed.is_empty()).then(|| encode(closed))
             }
+            RecordKey::LastFoldedFleet => self.last_folded_fleet.as_ref().map(encode),
             RecordKey::Budget => self.budget.as_ref().map(encode),
             RecordKey::MetricsAddress(id) => self.metrics_addresses.get(id).map(encode),
             RecordKey::SeriesMeta => {
@@ -243,6 +244,7 @@ impl ClusterState {
                 self.series.load(series.clone(), window);
             }
             RecordKey::ClosedWindows => self.series.closed_through = decode(&key, value)?,
+            RecordKey::LastFoldedFleet => self.last_folded_fleet = Some(decode(&key, value)?),
             RecordKey::Budget => self.budget = Some(decode(&key, value)?),
             RecordKey::SeriesMeta => self.series_meta = decode(&key, value)?,
             RecordKey::MetricsAddress(id) => {

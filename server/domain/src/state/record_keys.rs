@@ -71,6 +71,7 @@ impl ClusterState {
             .chain([
                 RecordKey::SeriesMeta,
                 RecordKey::ClosedWindows,
+                RecordKey::LastFoldedFleet,
                 RecordKey::Budget,
             ])
             .chain(

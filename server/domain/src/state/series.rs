@@ -10,9 +10,6 @@ use crate::series::{
 };
 use crate::{BUDGET_LEVEL, CommandError, CommandOutput, FleetName, Millis, NodeId, RecordKey};
 
-/// Maximum number of minute windows that one tick folds into hours. Even an idle group ticks once a minute, so a backlog always
-/// shrinks.
-const MAX_FOLDED_PER_TICK: usize = 16;
 /// Maximum number of windows that one tick drops.
 pub(super) const MAX_DROPPED_PER_TICK: usize = 5_000;
 /// A tick stops closing windows once those that it closed had this size.
@@ -55,7 +52,7 @@ impl ApplyTransaction<'_> {
             (of_node(WindowTier::NodeMinute, minute), total.clone()),
             (of_fleet(WindowTier::FleetMinute, minute), sample.clone()),
         ];
-        if minute < self.state.series_meta.folded_until_ms {
+        if minute < self.state.folded_until_ms(fleet) {
             let hour = align_down(minute, HOUR_MS);
             additions.extend([
                 (of_node(WindowTier::NodeHour, hour), total),
@@ -86,12 +83,12 @@ impl ApplyTransaction<'_> {
         }
     }
 
-    fn is_within_retention(&self, tier: WindowTier, start_ms: Millis) -> bool {
+    pub(super) fn is_within_retention(&self, tier: WindowTier, start_ms: Millis) -> bool {
         let retention_ms = tier.retention_ms();
         retention_ms.is_none_or(|retention_ms| start_ms >= self.now.saturating_sub(retention_ms))
     }
 
-    fn merge_series(&mut self, key: TieredWindowKey, addition: &PackedWindow) {
+    pub(super) fn merge_series(&mut self, key: TieredWindowKey, addition: &PackedWindow) {
         let merged = match self.state.series(&key) {
             Some(before) => before.merge_within(addition, self.state.series_limit(key.tier)),
             None => addition.clone(),
@@ -152,51 +149,6 @@ impl ApplyTransaction<'_> {
         }
         if closed_bytes > 0 {
             self.mark_changed(RecordKey::ClosedWindows);
-        }
-    }
-
-    fn fold_minutes(&mut self) {
-        let until = align_down(self.now.saturating_sub(FOLD_AFTER_MS), MINUTE_MS);
-        for _ in 0..MAX_FOLDED_PER_TICK {
-            let from = self.state.series_meta.folded_until_ms;
-            if from == 0 || from >= until {
-                return;
-            }
-            // Skip to the next minute that has data, because the group may have been offline for days.
-            let first =
-                TieredWindowKey::for_fleet(WindowTier::FleetMinute, from, &FleetName::lowest());
-            let next = self.state.series.iter_from(first).next();
-            let next = next.filter(|(key, _)| key.tier == WindowTier::FleetMinute);
-            let minute = next.map_or(until, |(key, _)| key.start_ms);
-            if minute >= until {
-                self.state.series_meta.folded_until_ms = until;
-                self.mark_changed(RecordKey::SeriesMeta);
-                return;
-            }
-            self.fold_minute(minute);
-            self.state.series_meta.folded_until_ms = minute + MINUTE_MS;
-            self.mark_changed(RecordKey::SeriesMeta);
-        }
-    }
-
-    fn fold_minute(&mut self, minute: Millis) {
-        self.reclaim_series_slots(minute);
-        let hour = align_down(minute, HOUR_MS);
-        for (tier, hour_tier) in [
-            (WindowTier::FleetMinute, WindowTier::FleetHour),
-            (WindowTier::NodeMinute, WindowTier::NodeHour),
-        ] {
-            let windows: Vec<_> = self.state.windows_at(tier, minute).collect();
-            for (key, window) in windows {
-                if tier == WindowTier::FleetMinute {
-                    let total = TieredWindowKey::for_fleet(WindowTier::FleetTotal, 0, &key.fleet);
-                    self.merge_series(total, &window);
-                }
-                if self.is_within_retention(hour_tier, hour) {
-                    let key = TieredWindowKey::for_node(hour_tier, hour, &key.fleet, key.node_id);
-                    self.merge_series(key, &window);
-                }
-            }
         }
     }
 
@@ -271,8 +223,7 @@ impl ClusterState {
             0,
             fleet,
         ));
-        let minutes =
-            self.window_refs_from(WindowTier::FleetMinute, self.series_meta.folded_until_ms);
+        let minutes = self.window_refs_from(WindowTier::FleetMinute, self.folded_until_ms(fleet));
         let minutes = minutes
             .filter(|(key, _)| key.fleet == *fleet)
             .map(|(_, window)| window.packed());

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::ApplyTransaction;
+use super::folding::FleetRange;
 use crate::series::{
     HOUR_MS, OTHER_SERIES, PackedWindow, SeriesKind, SeriesName, TieredWindowKey, WindowTier,
     align_down,
@@ -17,11 +18,11 @@ const MIN_HISTORY_MS: u64 = 24 * HOUR_MS;
 impl ApplyTransaction<'_> {
     /// Evicts unused series from each fleet's all-time total if adding this minute's statistics would exceed the series limit.
     /// Must be called before the minute is added.
-    pub(super) fn reclaim_series_slots(&mut self, minute: Millis) {
+    pub(super) fn reclaim_series_slots(&mut self, minute: Millis, fleets: &FleetRange) {
         let windows = self.state.window_refs_from(WindowTier::FleetMinute, minute);
         let windows = windows.take_while(|(key, _)| key.start_ms == minute);
-        let fleets: Vec<_> = windows.map(|(key, _)| key.fleet).collect();
-        for fleet in fleets {
+        let names: Vec<_> = windows.map(|(key, _)| key.fleet).collect();
+        for fleet in names.into_iter().filter(|name| fleets.contains(name)) {
             let key = TieredWindowKey::for_fleet(WindowTier::FleetTotal, 0, &fleet);
             let total = self.state.series(&key);
             if let Some(total) =

@@ -27,8 +27,8 @@ impl BudgetPlanner {
         state: &ClusterState,
     ) -> Vec<Command> {
         let mut commands = Vec::new();
-        // A tick does a bounded amount of work, so a migration or a lower limit takes many.
-        if state.has_windows_to_close() || state.has_windows_to_evict() {
+        // A tick does a bounded amount of work, so a minute of many fleets, a migration or a lower limit takes many.
+        if state.is_folding() || state.has_windows_to_close() || state.has_windows_to_evict() {
             commands.push(Command::Tick);
         }
         let started = Instant::now();

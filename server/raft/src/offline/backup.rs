@@ -182,6 +182,7 @@ fn kind_label(key: &RecordKey) -> &'static str {
         | RecordKey::Window(_)
         | RecordKey::Series(_)
         | RecordKey::ClosedWindows
+        | RecordKey::LastFoldedFleet
         | RecordKey::SeriesMeta => "statistics",
         RecordKey::Event(..) | RecordKey::Troubles => "events",
         RecordKey::Incident(_)

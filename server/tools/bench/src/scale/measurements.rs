@@ -31,7 +31,6 @@ pub struct SteadyLoad {
     pub leader_cpu_ms_per_sample: f64,
     /// The acknowledged samples, as a share of those that were due.
     pub acknowledged_share: f64,
-    pub written_gib_per_day: f64,
     pub peak_memory_mib: f64,
     pub has_same_leader: bool,
 }
@@ -52,6 +51,8 @@ pub struct Responsiveness {
     pub overview: Latency,
     /// Of the manager that has most, in the third and in the last quarter of the time.
     pub mean_memory_mib: [f64; 2],
+    /// By one manager, extrapolated from this time.
+    pub written_gib_per_day: f64,
 }
 
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -86,7 +87,6 @@ pub async fn steady_load(installation: &Installation, duration: Duration) -> Res
     let leader = installation.group.leader().await?;
     let term = installation.get("/v1/status").await?["term"].clone();
     let cpu_before = members.cpu_s()?;
-    let written_before = members.written_bytes(leader)?;
     let samples_before = installation.acknowledged_samples();
     tokio::time::sleep(duration).await;
     let cpu_s: Vec<_> = members
@@ -95,7 +95,6 @@ pub async fn steady_load(installation: &Installation, duration: Duration) -> Res
         .zip(cpu_before)
         .map(|(after, before)| after - before)
         .collect();
-    let written_gib = (members.written_bytes(leader)? - written_before) as f64 / f64::from(1 << 30);
     let samples = (installation.acknowledged_samples() - samples_before) as f64;
     let due = (installation.observers.len() * NODES_PER_FLEET) as f64
         * duration.div_duration_f64(SAMPLE_PERIOD);
@@ -105,7 +104,6 @@ pub async fn steady_load(installation: &Installation, duration: Duration) -> Res
         follower_cores: cpu_s[(leader + 1) % MANAGERS] / seconds,
         leader_cpu_ms_per_sample: 1e3 * cpu_s[leader] / samples.max(1.0),
         acknowledged_share: samples / due,
-        written_gib_per_day: written_gib * 86_400.0 / seconds,
         peak_memory_mib: peak_memory_mib(installation)?,
         has_same_leader: installation.get("/v1/status").await?["term"] == term,
     })
@@ -130,6 +128,7 @@ pub async fn responsiveness(
         let started = Instant::now();
         let mut times: [Vec<Duration>; 4] = Default::default();
         let mut memory: [Vec<f64>; 4] = Default::default();
+        let written_before = installation.group.members().written_bytes(0)?;
         let mut round = 0;
         while started.elapsed() < duration {
             let quarter = (4.0 * started.elapsed().div_duration_f64(duration)) as usize;
@@ -143,7 +142,10 @@ pub async fn responsiveness(
         }
         let [rollback, revocation, status_command, overview] = times.map(Latency::of);
         let mean = |values: &[f64]| values.iter().sum::<f64>() / values.len() as f64;
+        let written_bytes = installation.group.members().written_bytes(0)? - written_before;
+        let days = started.elapsed().as_secs_f64() / 86_400.0;
         Ok(Responsiveness {
+            written_gib_per_day: written_bytes as f64 / f64::from(1 << 30) / days,
             rollback: rollback?,
             revocation: revocation?,
             status_command: status_command?,

@@ -270,14 +270,14 @@ impl ScaleReport {
                     &peer,
                     released.load.leader_cpu_ms_per_sample,
                 );
-                add(
-                    "written in a day, GiB",
-                    load.written_gib_per_day,
-                    &peer,
-                    released.load.written_gib_per_day,
-                );
             }
         }
+        add(
+            "written in a day, GiB",
+            full.written_gib_per_day,
+            "10 fleets",
+            ten.written_gib_per_day,
+        );
         add(
             "a rollback reaches its fleet, p99 ms",
             full.rollback.p99_ms,
