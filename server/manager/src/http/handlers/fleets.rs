@@ -121,16 +121,16 @@ fn page(
 
 fn to_api_fleet(state: &ClusterState, fleet: &FleetRecord) -> api::Fleet {
     let newest = state.newest_version(&fleet.name);
-    let nodes = || {
-        let nodes = state.nodes_of(&fleet.name);
-        nodes.filter(|node| node.state != NodeState::Removed)
-    };
+    let nodes: Vec<_> = state
+        .nodes_of(&fleet.name)
+        .filter(|node| node.state != NodeState::Removed)
+        .collect();
     let gateways = [GatewayKind::Krakend, GatewayKind::Embedded].into_iter();
-    let gateways = gateways.filter(|kind| nodes().any(|node| node.gateway == *kind));
+    let gateways = gateways.filter(|kind| nodes.iter().any(|node| node.gateway == *kind));
     let mut converted = api::Fleet {
         live_nodes: None,
         name: fleet.name.to_string(),
-        nodes: nodes().count() as u32,
+        nodes: nodes.len() as u32,
         running_gateways: gateways.map(to_api::gateway).collect(),
         version: newest.map(|version| version.number),
         digest: newest.map(|version| version.digest.to_string()),
@@ -144,8 +144,9 @@ fn to_api_fleet(state: &ClusterState, fleet: &FleetRecord) -> api::Fleet {
         rollout: (state.current_rollout(&fleet.name))
             .map(|it| staged::rollout_view::summary(state, it)),
     };
-    let live =
-        nodes().filter(|node| matches!(node.state, NodeState::Active | NodeState::Unreachable));
+    let live = nodes
+        .iter()
+        .filter(|node| matches!(node.state, NodeState::Active | NodeState::Unreachable));
     let live = live.map(|node| api::LiveNode {
         applied_version: node.applied.as_ref().map(|applied| applied.number),
         refused_version: node
