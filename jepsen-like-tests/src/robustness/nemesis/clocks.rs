@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::fault_injector::FaultInjector;
@@ -12,8 +13,10 @@ use crate::wait::{PollResult, until};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const ALARM_TIMEOUT: Duration = Duration::from_secs(40);
-/// How long a process takes to pick up a change of its fake clock.
+/// A process picks up a change of its fake clock within about this time.
 const CLOCK_CHANGE_DELAY: Duration = Duration::from_millis(1_200);
+/// A clock within this of ours counts as restored.
+const CLOCK_TOLERANCE: Duration = Duration::from_secs(60);
 /// The clock offsets to test: a year ahead, and a month behind.
 const CLOCK_OFFSETS_S: [i64; 2] = [31_536_000, -2_592_000];
 
@@ -40,6 +43,14 @@ impl FaultInjector {
         tokio::time::sleep(CLOCK_CHANGE_DELAY).await;
         until("the group's time is right", timeout, async || {
             let leader = self.leader().await.context("nobody leads")?;
+            // A reset by a clock that is still a year ahead would expire every idempotency key.
+            let status = self.local_status(leader).await?;
+            let now: Timestamp = status["now"].as_str().context("no time")?.parse()?;
+            if now.duration_until(Timestamp::now()).unsigned_abs() > CLOCK_TOLERANCE {
+                return Ok(PollResult::Pending(format!(
+                    "the leader's clock says {now}"
+                )));
+            }
             let alarms = self.alarms(leader).await?;
             let needs_reset =
                 |alarm: &&Value| matches!(alarm_kind(alarm), "clock-held" | "clock-behind");
@@ -119,14 +130,18 @@ impl FaultInjector {
         Ok(PollResult::Ready(()))
     }
 
-    async fn alarms(&self, manager: usize) -> Result<Vec<Value>> {
+    async fn local_status(&self, manager: usize) -> Result<Value> {
         let request = HttpRequest::get("/v1/status?consistency=stale");
         let status = self
             .clients
             .send(manager, request, REQUEST_TIMEOUT)
             .await
             .json();
-        let status = status.with_context(|| format!("manager-{} is silent", manager + 1))?;
+        status.with_context(|| format!("manager-{} is silent", manager + 1))
+    }
+
+    async fn alarms(&self, manager: usize) -> Result<Vec<Value>> {
+        let status = self.local_status(manager).await?;
         let alarms = status["alarms"].as_array().cloned();
         alarms.context("a status without alarms")
     }
