@@ -10,7 +10,7 @@ use crate::FileError;
 /// An exclusive lock on a data directory. The kernel releases it when the process ends, even after a crash.
 #[derive(Debug)]
 pub struct DataDirLock {
-    _file: File,
+    file: File,
     path: PathBuf,
 }
 
@@ -35,7 +35,7 @@ impl DataDirLock {
             .open(&path)
             .map_err(FileError::of("open", &path))?;
         match file.try_lock() {
-            Ok(()) => Ok(Self { _file: file, path }),
+            Ok(()) => Ok(Self { file, path }),
             Err(TryLockError::WouldBlock) => Err(DataDirLockError::InUse { dir: dir.into() }),
             Err(TryLockError::Error(source)) => Err(FileError::of("lock", &path)(source).into()),
         }
@@ -44,6 +44,14 @@ impl DataDirLock {
     /// Returns the path of the lock file.
     pub fn path(&self) -> &Path {
         &self.path
+    }
+}
+
+impl Drop for DataDirLock {
+    /// Closing the file is not enough while a child process that another thread is spawning has inherited it.
+    fn drop(&mut self) {
+        // If this fails, the lock ends when the file is closed.
+        let _ = self.file.unlock();
     }
 }
 
@@ -59,6 +67,7 @@ mod tests {
             DataDirLock::acquire(dir.path()),
             Err(DataDirLockError::InUse { .. })
         ));
+        let _inherited = lock.file.try_clone().unwrap();
         drop(lock);
         DataDirLock::acquire(dir.path()).unwrap();
     }
