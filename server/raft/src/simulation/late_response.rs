@@ -1,5 +1,6 @@
 //! Scenario: a leader is paused while responses to its messages are in flight. The followers elect a new leader, which
 //! acknowledges a write. The old leader then resumes and receives a read, followed by the outdated responses.
+//! In a variant, it reaches a voter at once, whose confirmation races with the news of the election.
 
 use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
 
@@ -21,17 +22,31 @@ const START_TIME: Duration = Duration::from_millis(4_500);
 const REPLICATION_WAIT: Duration = Duration::from_millis(80);
 const ELECTION_WAIT: Duration = Duration::from_secs(3);
 /// Time to wait for a leadership confirmation to time out.
-const CONFIRMATION_WAIT: Duration = Duration::from_millis(250);
+const CONFIRMATION_WAIT: Duration = Duration::from_millis(550);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum VoterResponses {
+    Outdated,
+    Current,
+}
 
 pub(super) fn run_with_late_response(seed: u64) -> SimulationOutcome {
-    SimulationOutcome::simulate(seed, |dir| async move {
-        if let Err(reason) = scenario(&dir).await {
+    simulate(seed, VoterResponses::Outdated)
+}
+
+pub(super) fn run_with_resumed_leader(seed: u64) -> SimulationOutcome {
+    simulate(seed, VoterResponses::Current)
+}
+
+fn simulate(seed: u64, responses: VoterResponses) -> SimulationOutcome {
+    SimulationOutcome::simulate(seed, move |dir| async move {
+        if let Err(reason) = scenario(&dir, responses).await {
             world().fail(reason.into());
         }
     })
 }
 
-async fn scenario(dir: &Path) -> Result<(), &'static str> {
+async fn scenario(dir: &Path, responses: VoterResponses) -> Result<(), &'static str> {
     let world = world();
     let machines = three_machines(dir);
     machines.iter().for_each(SimulatedMachine::start);
@@ -47,13 +62,23 @@ async fn scenario(dir: &Path) -> Result<(), &'static str> {
         .collect();
     let (inbound, both) = links(old_leader, &others);
 
-    // Replicate two entries to every follower in separate messages, while the responses are held back.
-    world.net().set_cut(inbound);
-    append(&world, old_leader).await?;
-    append(&world, old_leader).await?;
-    let logs: BTreeSet<_> = machines.iter().map(last_log).collect();
-    if logs.len() != 1 {
-        return Err("the entries have not arrived everywhere");
+    match responses {
+        VoterResponses::Outdated => {
+            // Replicate two entries to every follower in separate messages, while the responses are held back.
+            world.net().set_cut(inbound);
+            append(&world, old_leader).await?;
+            append(&world, old_leader).await?;
+            let logs: BTreeSet<_> = machines.iter().map(last_log).collect();
+            if logs.len() != 1 {
+                return Err("the entries have not arrived everywhere");
+            }
+        }
+        // This opens the connections for confirmations.
+        VoterResponses::Current => {
+            read(&world, old_leader)
+                .await
+                .ok_or("a calm group fails a read")?;
+        }
     }
     let host = old_leader.process_id().ok_or("the leader has ended")?;
     world.pause(host, true);
@@ -79,8 +104,13 @@ async fn scenario(dir: &Path) -> Result<(), &'static str> {
     let voter = voter.ok_or("nobody else has voted")?;
     world.pause(host, false);
     let deliver_responses = async {
-        world.sleep(CONFIRMATION_WAIT).await;
         let mut cut = both;
+        match responses {
+            VoterResponses::Outdated => world.sleep(CONFIRMATION_WAIT).await,
+            VoterResponses::Current => {
+                cut.remove(&(old_leader.machine_id(), voter.machine_id()));
+            }
+        }
         cut.remove(&(voter.machine_id(), old_leader.machine_id()));
         world.net().set_cut(cut);
         world.sleep(2 * CONFIRMATION_WAIT).await;

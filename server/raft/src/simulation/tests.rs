@@ -10,7 +10,7 @@ use std::{
 use super::{
     forming::{WipeTarget, run_forming_with_faults, run_interrupted},
     late_apply::run_with_late_apply,
-    late_response::run_with_late_response,
+    late_response::{run_with_late_response, run_with_resumed_leader},
     run::{
         SimulationOutcome, run, run_with_lost_entries, run_with_lost_join, run_with_replacements,
     },
@@ -149,24 +149,34 @@ fn a_paused_leader_is_not_confirmed_by_outdated_responses() {
 }
 
 #[test]
+fn a_paused_leader_is_not_confirmed_by_a_voter_of_its_successor() {
+    assert_seeds_pass(2, run_with_resumed_leader);
+}
+
+#[test]
 fn reads_never_go_backwards_when_the_leader_applies_late() {
     assert_seeds_pass(2, run_with_late_apply);
 }
 
 /// Checks that the simulation finds each planted bug. Otherwise a passing run would prove nothing.
 mod planted {
-    use super::{MAX_SEEDS_PER_BUG, PlantedBug, first_failure, run};
+    use super::{
+        MAX_SEEDS_PER_BUG, PlantedBug, ScenarioFn, first_failure, run, run_with_resumed_leader,
+    };
 
     fn assert_found(bug: PlantedBug) {
+        assert_found_by(run, bug);
+    }
+
+    fn assert_found_by(scenario: ScenarioFn, bug: PlantedBug) {
         // The search begins at the seed that is known to find the bug. An outdated one only costs time.
         let start = match bug {
             PlantedBug::AckBeforeFsync => 39,
-            PlantedBug::ConfirmIgnoresVote => 300,
             _ => 0,
         };
         let failure = [start..MAX_SEEDS_PER_BUG, 0..start]
             .into_iter()
-            .find_map(|seeds| first_failure(seeds, Some(bug), run).failure);
+            .find_map(|seeds| first_failure(seeds, Some(bug), scenario).failure);
         let (seed, outcome) = failure.unwrap_or_else(|| panic!("{bug:?} is not found"));
         let reason = outcome.result.unwrap_err();
         println!("{bug:?} is found by seed {seed}: {reason}");
@@ -189,7 +199,7 @@ mod planted {
 
     #[test]
     fn a_deposed_leader_that_is_confirmed_is_found() {
-        assert_found(PlantedBug::ConfirmIgnoresVote);
+        assert_found_by(run_with_resumed_leader, PlantedBug::ConfirmIgnoresVote);
     }
 
     #[test]
