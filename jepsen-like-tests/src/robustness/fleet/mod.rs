@@ -410,14 +410,17 @@ impl TestFleet {
         self.start_all().await
     }
 
-    /// Returns the names and API addresses of the active nodes. A node without a seat does not take part in gossip.
+    /// Returns the names and API addresses of the nodes that gossip. Those without a seat or behind the balancer do not.
     ///
     /// # Errors
     /// No manager responds.
     pub async fn members(&self) -> Result<Vec<(String, std::net::SocketAddr)>> {
         let active = self.active_nodes().await?;
         let nodes = self.nodes.lock().await;
-        let members = nodes.iter().filter(|node| active.contains(&node.name));
+        let remote = self.balancer.as_ref().map_or(0, |_| sites::REMOTE_NODES);
+        let members = nodes[remote..]
+            .iter()
+            .filter(|node| active.contains(&node.name));
         Ok(members.map(|node| (node.name.clone(), node.api)).collect())
     }
 
