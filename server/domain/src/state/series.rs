@@ -67,9 +67,14 @@ impl ApplyTransaction<'_> {
 
     pub(super) fn merge_additions(&mut self, additions: impl IntoIterator<Item = WindowAddition>) {
         let folded_until_ms = self.state.series_meta.folded_until_ms;
+        // Ticks compact a folded minute at a steady pace. Current samples would do all of that within a second, and hold up the log.
+        let is_closing = self.state.has_windows_to_close();
         for (key, addition) in additions {
+            let is_late = key.start_ms < folded_until_ms;
             self.merge_series(key, &addition);
-            self.state.series.compact_some(folded_until_ms);
+            if is_late || !is_closing {
+                self.state.series.compact_some(folded_until_ms);
+            }
         }
     }
 

@@ -269,7 +269,7 @@ pub async fn record_metrics_address(context: &NodeServiceContext, node_id: NodeI
 
 /// Whether a node should fetch a new certificate.
 pub fn is_renewal_due(context: &NodeServiceContext, certificate: &NodeCertificateInfo) -> bool {
-    let now_ms = clock::group_time_ms(&context.group.stale().state);
+    let now_ms = context.group.inspect(clock::group_time_ms);
     let in_use: SecretId = context.trust.ring().in_use().id;
     certificate.secret != in_use
         || context

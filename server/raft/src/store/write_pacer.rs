@@ -20,7 +20,7 @@ const MAX_STATISTICS_DELAY: Duration = Duration::from_secs(600);
 const MIN_REPLAY_LIMIT_BYTES: u64 = 8 * 1024 * 1024;
 /// The limit is at least the state's size divided by this. Every batch rewrites the open windows of all fleets, so with a fixed
 /// limit the writes would grow with the square of their number.
-const REPLAY_LIMIT_DIVISOR: u64 = 8;
+const REPLAY_LIMIT_DIVISOR: u64 = 2;
 
 /// How long the writer waits after a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -187,3 +187,27 @@ fn the_compact_form_keeps_its_bytes() {
     );
     assert_eq!(expand(&encoded), window);
 }
+
+#[test]
+fn current_samples_leave_a_folded_minute_to_the_ticks() {
+    let mut group = TestCluster::at_level(14);
+    for minute in 0..4 {
+        for node in 1..=2 {
+            let names = (0..550).map(|number| format!("/{number:02000}"));
+            let endpoints = names.map(|name| endpoint(&name, &[(200, 1)], &[5.0]));
+            group.record(node, START_MS + minute * MINUTE_MS, endpoints.collect());
+        }
+    }
+    group.now += 10 * MINUTE_MS;
+    group.apply(Command::Tick);
+    assert!(group.state.has_windows_to_close());
+    let count_compact = |group: &TestCluster| {
+        let windows = group.state.window_refs_from(WindowTier::NodeDetail, 0);
+        windows
+            .filter(|(_, window)| is_compact(window.bytes()))
+            .count()
+    };
+    let after_tick = count_compact(&group);
+    group.record(1, group.now, one_endpoint("/now", 5));
+    assert_eq!(count_compact(&group), after_tick);
+}
