@@ -34,7 +34,7 @@ pub struct StateBudget {
     pub state_bytes: u64,
     /// The resource that determines `state_bytes`.
     pub bottleneck: Bottleneck,
-    /// The estimated size of all records except statistics.
+    /// The estimated size of all records except statistics, plus [`BudgetObservation::leader_bytes`].
     pub other_bytes: u64,
     pub statistics_bytes: u64,
     /// Whether `statistics_bytes` is the setting `statistics_max_bytes`.
@@ -81,8 +81,11 @@ pub struct BudgetObservation {
     pub voters: Vec<VoterCapacity>,
     /// The leader's setting `statistics_max_bytes`.
     pub configured_bytes: Option<u64>,
-    /// The result of [`ClusterState::estimate_other_bytes`], and the share of the leader's caches.
+    /// The result of [`ClusterState::estimate_other_bytes`].
     pub other_bytes: u64,
+    /// The share of the leader's caches and sessions. It shortens the history, but never fills the state: traffic must not stop
+    /// publications.
+    pub leader_bytes: u64,
 }
 
 impl Bottleneck {
@@ -134,7 +137,7 @@ impl StateBudget {
             }
         }
         let state_bytes = bottleneck.state_bytes();
-        let mut other_bytes = observed.other_bytes;
+        let mut other_bytes = observed.other_bytes + observed.leader_bytes;
         if let Some(current) = current
             && other_bytes.abs_diff(current.other_bytes) <= (state_bytes / 64).clamp(MIB, 16 * MIB)
         {
@@ -146,10 +149,11 @@ impl StateBudget {
         let statistics_bytes = observed
             .configured_bytes
             .unwrap_or(remaining_bytes.min(DEFAULT_STATISTICS_BYTES));
+        let record_bytes = observed.other_bytes.min(other_bytes);
         let is_full = observed
             .resources()
             .chain([bottleneck.clone()])
-            .any(|resource| other_bytes > resource.max_other_bytes());
+            .any(|resource| record_bytes > resource.max_other_bytes());
         Some(Self {
             state_bytes,
             bottleneck,

@@ -20,6 +20,7 @@ fn observation(voters: Vec<VoterCapacity>) -> BudgetObservation {
         voters,
         configured_bytes: None,
         other_bytes: 0,
+        leader_bytes: 0,
     }
 }
 
@@ -235,4 +236,17 @@ fn a_rollback_takes_no_memory_for_its_document_even_after_a_restart() {
         assert_eq!(address(1), address(3));
         assert_ne!(address(1), address(2));
     }
+}
+
+#[test]
+fn the_leaders_caches_shorten_the_history_but_stop_no_publication() {
+    let mut group = TestCluster::bootstrapped();
+    let observed = BudgetObservation {
+        other_bytes: 100 * MIB,
+        leader_bytes: 50 * MIB,
+        ..observation(vec![voter("a", 512, 80_000)])
+    };
+    assert!(reconcile(&mut group, &observed));
+    assert_eq!(limit_mib(&group), 40);
+    assert!(!group.state.budget().unwrap().is_full);
 }

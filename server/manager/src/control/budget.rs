@@ -43,8 +43,9 @@ impl BudgetPlanner {
             leader: control.settings.name.clone(),
             voters: control.group.voter_capacities(),
             configured_bytes: control.settings.statistics_max_bytes,
+            other_bytes: state.estimate_other_bytes(),
             // The budget reserves memory for two states, but caches and sessions exist once.
-            other_bytes: state.estimate_other_bytes() + leader_bytes / 2,
+            leader_bytes: leader_bytes / 2,
         };
         commands.extend(plan_budget(state, &observed));
         let interval = MIN_PLAN_INTERVAL.max(started.elapsed() * PLAN_INTERVAL_FACTOR);

@@ -89,6 +89,7 @@ impl AgingManager {
             voters: self.group.voter_capacities(),
             configured_bytes: None,
             other_bytes: state.estimate_other_bytes(),
+            leader_bytes: 0,
         };
         let mut commands = state.plan_pruning(RETAINED_VERSIONS);
         commands.extend(plan_budget(&state, &observed));

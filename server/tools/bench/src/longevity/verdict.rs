@@ -49,7 +49,7 @@ pub fn judge_records(kind: &str, growth: Growth) -> Verdict {
         "event" => return Verdict::Limited("5,000 events"),
         "incident" => return Verdict::Limited("3,000 incidents"),
         "version" | "version history" => return Verdict::Limited("10,000 for each fleet"),
-        "all-time totals" => return Verdict::Limited("2,000 endpoints for each fleet"),
+        "all-time totals" => return Verdict::Limited("20,000 endpoints for each fleet"),
         "bundle" | "file" | "access entry" | "usage of a key" => 105,
         _ => DEFAULT_SETTLING_DAYS,
     };
