@@ -83,6 +83,8 @@ impl NodeTraffic {
                 continue;
             }
             let failures = (requests as f64 / 100.0 + rng.random::<f64>()) as u64;
+            // Samples are sent repeatedly, which would turn a rare endpoint's one failure into an outage.
+            let failures = failures.min(requests / 50);
             let mut status = vec![(200, requests - failures), (500, failures)];
             status.retain(|(_, count)| *count > 0);
             let name = self.first_name + rank;
