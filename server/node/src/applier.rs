@@ -331,8 +331,12 @@ impl OrderApplier {
                     state.engine = engine;
                     state.restarted = Some(order.restart_id());
                 }
+                let previous = self.state.lock().last_good.map(|good| good.digest);
                 self.save_last_good(order, version, Digest(applied.rendered_digest))?;
-                self.store.prune_documents(&version.digest);
+                // Retain the previous document, so that a rollback does not wait for a slow link.
+                if let Some(previous) = previous.filter(|digest| *digest != version.digest) {
+                    self.store.prune_documents([version.digest, previous]);
+                }
                 tracing::info!(
                     apply_step = ApplyStep::Serving.as_str_name(),
                     "serving version {number}"

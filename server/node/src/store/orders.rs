@@ -1,5 +1,6 @@
 //! Persists the newest order, the last good version with its document, and the drain state.
 
+use std::ffi::OsString;
 use std::fmt;
 
 use krakend_domain::Digest;
@@ -100,15 +101,15 @@ impl NodeStore {
         Ok(disk::write(&path, bytes)?)
     }
 
-    /// Removes all stored documents but the one with the digest `except`.
-    pub fn prune_documents(&self, except: &Digest) {
-        let retained_name = format!("{except}.json");
+    /// Removes all stored documents but those with these digests.
+    pub fn prune_documents(&self, retained: [Digest; 2]) {
+        let retained_names = retained.map(|digest| OsString::from(format!("{digest}.json")));
         let Ok(entries) = std::fs::read_dir(self.path("versions")) else {
             return;
         };
         for entry in entries
             .flatten()
-            .filter(|entry| entry.file_name() != *retained_name)
+            .filter(|entry| !retained_names.contains(&entry.file_name()))
         {
             // A file that cannot be removed only wastes disk space.
             let _ = disk::remove(&entry.path());

@@ -133,6 +133,18 @@ async fn a_prepared_version_is_downloaded_once_and_serves_only_when_it_is_ordere
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn only_the_previous_version_returns_without_a_download() {
+    let backend = MockBackend::start().await;
+    let node = TestNode::start(TestRuntime::start(EngineSelection::Embedded).await).await;
+    let steps = [("a", 1), ("b", 2), ("b", 2), ("a", 2), ("c", 3), ("b", 4)];
+    for (generation, (name, downloads)) in (1..).zip(steps) {
+        let order = node.manager.publish(generation, &backend.document(name));
+        node.assert_applies(&order).await;
+        assert_eq!(node.manager.downloads(), downloads, "order {generation}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_ordered_restart_happens_once_restores_the_document_and_is_refused_when_it_fails() {
     let Some(binary) = find_krakend() else {
         return;
