@@ -23,6 +23,7 @@ const MAX_MESSAGE_BYTES: usize = 4 << 20;
 const STREAM_WINDOW_BYTES: u32 = 64 << 10;
 
 /// An open connection to one manager.
+#[derive(Clone)]
 pub struct ManagerConnection {
     pub client: NodeServiceClient<Channel>,
     /// This machine's IP address on the connection.
@@ -39,6 +40,14 @@ pub enum ConnectError {
     Timeout(String),
     #[error("the manager at {at} is not reached: {source}")]
     Tcp { at: String, source: io::Error },
+    #[error(
+        "the proxy {proxy} opens no tunnel to {at} ({reason}): check `manager_proxy`, and that the proxy allows this host and port"
+    )]
+    Proxy {
+        proxy: String,
+        at: String,
+        reason: String,
+    },
     #[error(
         "the manager at {at} does not hold this group's CA: it is another group's manager, or the join token is another group's, or the group secret was rotated and the old one removed meanwhile; then a new join token is needed (`krakend-cluster-manager token create-join`) ({reason})"
     )]
@@ -65,10 +74,21 @@ pub async fn dial(
     address: &str,
 ) -> Result<DialedStream, ConnectError> {
     let dialed = tokio::time::timeout(CONNECT_TIMEOUT, dialer.dial(address)).await;
-    let dialed = dialed.map_err(|_| ConnectError::Timeout(address.into()))?;
-    dialed.map_err(|source| ConnectError::Tcp {
-        at: address.into(),
-        source,
+    let at = address.to_owned();
+    Err(match (dialed, dialer.proxy()) {
+        (Ok(Ok(stream)), _) => return Ok(stream),
+        (Ok(Err(source)), None) => ConnectError::Tcp { at, source },
+        (Err(_), None) => ConnectError::Timeout(at),
+        (Ok(Err(error)), Some(proxy)) => ConnectError::Proxy {
+            proxy,
+            at,
+            reason: error.to_string(),
+        },
+        (Err(_), Some(proxy)) => ConnectError::Proxy {
+            proxy,
+            at,
+            reason: format!("no response within {CONNECT_TIMEOUT:?}"),
+        },
     })
 }
 

@@ -26,6 +26,11 @@ pub struct DialedStream {
 pub trait ManagerDialer: Sync {
     /// Connects to `address`, which is `host:port`.
     fn dial(&self, address: &str) -> impl Future<Output = io::Result<DialedStream>> + Send;
+
+    /// The host and port of the proxy in between, for error messages.
+    fn proxy(&self) -> Option<String> {
+        None
+    }
 }
 
 /// Connects without a proxy. The host name is resolved on every call.

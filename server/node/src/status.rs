@@ -20,8 +20,14 @@ pub enum ConnectionStatus {
     Standalone,
     Enrolling,
     Joining,
-    Joined { address: String, term: u64 },
-    Rejected { message: String },
+    Joined {
+        address: String,
+        term: u64,
+        relayed_by: Option<String>,
+    },
+    Rejected {
+        message: String,
+    },
 }
 
 /// The part of the node's status that background tasks update.
@@ -110,11 +116,15 @@ impl StatusReporter {
     pub fn json(&self) -> Value {
         let lease = self.lease.view();
         let status = self.status.lock().clone();
+        let relayed_by = match &status.connection {
+            ConnectionStatus::Joined { relayed_by, .. } => relayed_by.clone(),
+            _ => None,
+        };
         let (state, manager, term, message) = match status.connection {
             ConnectionStatus::Standalone => ("standalone", None, None, None),
             ConnectionStatus::Enrolling => ("enrolling", None, None, status.last_error),
             ConnectionStatus::Joining => ("joining", None, None, status.last_error),
-            ConnectionStatus::Joined { address, term } => {
+            ConnectionStatus::Joined { address, term, .. } => {
                 ("joined", Some(address), Some(term), None)
             }
             ConnectionStatus::Rejected { message } => ("refused", None, None, Some(message)),
@@ -138,6 +148,7 @@ impl StatusReporter {
             "state": state,
             "message": message,
             "manager": manager,
+            "relayed_by": relayed_by,
             "term": term,
             "ready": self.runtime.is_ready(),
             "draining": self.runtime.is_draining(),

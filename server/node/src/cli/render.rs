@@ -96,12 +96,16 @@ fn features(limits: &Value) -> String {
 
 fn state(status: &Value) -> String {
     let state = plain_text(&status["state"]);
-    match status["manager"].as_str() {
-        Some(manager) => format!(
-            "{state}: the manager at {manager} leads, term {}",
-            status["term"]
-        ),
-        None => state,
+    let Some(manager) = status["manager"].as_str() else {
+        return state;
+    };
+    let line = format!(
+        "{state}: the manager at {manager} leads, term {}",
+        status["term"]
+    );
+    match status["relayed_by"].as_str() {
+        Some(follower) => format!("{line}; {follower} relays the session"),
+        None => line,
     }
 }
 
@@ -167,6 +171,8 @@ mod tests {
              Lease       1 min 30 s left; level business, at most 9 nodes, support\n\
              Program     krakend-node 0.1.0"
         );
+        node["relayed_by"] = "m2".into();
+        assert!(status(&node).contains("term 3; m2 relays the session\n"));
         node["manager"] = Value::Null;
         node["message"] = "nobody is reached".into();
         node["mode"] = "free".into();

@@ -31,18 +31,21 @@ impl ManagerDialer for NodeDialer {
         let Self::Proxy(proxy) = self else {
             return DirectDialer.dial(address).await;
         };
-        let tunnel = proxy.open(address).await.map_err(|error| {
-            let cause = anyhow::Error::from_boxed(error);
-            io::Error::other(format!(
-                "the proxy {} opens no tunnel: {cause:#}",
-                proxy.proxy_address()
-            ))
-        })?;
+        let tunnel = proxy.open(address).await;
+        let tunnel = tunnel
+            .map_err(|error| io::Error::other(format!("{:#}", anyhow::Error::from_boxed(error))))?;
         Ok(DialedStream {
             local_ip: tunnel.local_addr()?.ip(),
             peer: address.to_owned(),
             stream: Box::pin(TokioIo::new(tunnel)),
         })
+    }
+
+    fn proxy(&self) -> Option<String> {
+        match self {
+            Self::Direct => None,
+            Self::Proxy(proxy) => proxy.proxy_address().authority().map(ToString::to_string),
+        }
     }
 }
 
@@ -83,6 +86,8 @@ pub async fn dial_first(
 mod tests {
     use std::net::Ipv4Addr;
     use std::sync::Arc;
+
+    use krakend_connect::ForwardProxy;
 
     use super::*;
 
@@ -125,5 +130,16 @@ mod tests {
     async fn the_error_is_that_of_the_preferred_address() {
         let error = race("silent", "refused").await;
         assert!(error.contains("at silent did not answer"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_silent_proxy_is_named_instead_of_the_manager() {
+        let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
+        let address = listener.local_addr().expect("its address");
+        let proxy = ForwardProxy::parse(&format!("http://user:secret@{address}")).expect("a URL");
+        let dialer = NodeDialer::Proxy(TunnelClient::new(proxy));
+        let error = dial(&dialer, "manager:7000").await.err().expect("an error");
+        let expected = format!("the proxy {address} opens no tunnel to manager:7000");
+        assert!(error.to_string().starts_with(&expected), "{error}");
     }
 }

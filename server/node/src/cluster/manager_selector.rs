@@ -9,13 +9,12 @@ const MAX_REDIRECTS: u32 = 4;
 /// The maximum number of manager addresses that are retained.
 const MAX_MANAGERS: usize = 32;
 
-/// Where the next session is opened, and how.
+/// Where the next session is opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectionPlan {
     pub first: String,
     /// The addresses to try if the first one does not accept the connection.
     pub others: Vec<String>,
-    pub is_relayed: bool,
 }
 
 /// Selects the managers to try next. It performs no I/O.
@@ -79,6 +78,11 @@ impl ManagerSelector {
         Some(self.all_from(self.order.first()?))
     }
 
+    /// Whether a redirect to this leader has led nowhere before.
+    pub fn needs_relay(&self, leader: &str) -> bool {
+        self.unreachable.iter().any(|known| known == leader)
+    }
+
     /// Records that the manager at `address` redirected to `leader`. Returns true if the next attempt may follow without delay.
     pub fn on_redirect(&mut self, address: &str, leader: &str) -> bool {
         self.redirects += 1;
@@ -87,18 +91,15 @@ impl ManagerSelector {
             self.demote(address);
             return false;
         }
-        if self.unreachable.iter().any(|known| known == leader) {
-            self.planned = Some(ConnectionPlan {
-                is_relayed: true,
-                ..self.all_from(address)
-            });
+        // A relayed session ends like this if the leader changes.
+        if self.needs_relay(leader) {
+            self.planned = Some(self.all_from(address));
             return true;
         }
         self.redirected_by = Some(address.to_owned());
         self.planned = Some(ConnectionPlan {
             first: leader.to_owned(),
             others: Vec::new(),
-            is_relayed: false,
         });
         true
     }
@@ -151,7 +152,6 @@ impl ManagerSelector {
         ConnectionPlan {
             first: first.to_owned(),
             others: others.cloned().collect(),
-            is_relayed: false,
         }
     }
 }
@@ -185,12 +185,10 @@ mod tests {
         list.iter().map(|s| (*s).to_owned()).collect()
     }
 
-    /// The next plan's addresses, followed by "relayed" if it is.
+    /// The next plan's addresses.
     fn next(selector: &mut ManagerSelector) -> String {
         let plan = selector.next(&ClusterHint::default()).expect("a plan");
-        let mut words = [vec![plan.first], plan.others].concat();
-        words.extend(plan.is_relayed.then(|| "relayed".to_owned()));
-        words.join(" ")
+        [vec![plan.first], plan.others].concat().join(" ")
     }
 
     fn behind_balancer() -> ManagerSelector {
@@ -239,15 +237,14 @@ mod tests {
         assert!(after_failover.on_redirect("lb", "m2"));
         assert_eq!(next(&mut after_failover), "m2");
 
-        assert!(selector.on_redirect("lb", "m1"));
-        assert_eq!(next(&mut selector), "lb m1 m2 relayed");
+        assert!(selector.needs_relay("m1") && !selector.needs_relay("m2"));
         assert!(!selector.on_failure("lb"), "a failed relay backs off");
         assert_eq!(next(&mut selector), "m1 m2 lb");
     }
 
     #[test]
     fn a_direct_session_forgets_the_leaders_that_were_out_of_reach() {
-        for (address, expected) in [("lb", "lb m1 m2 relayed"), ("m2", "m1")] {
+        for (address, expected) in [("lb", "lb m1 m2"), ("m2", "m1")] {
             let mut selector = behind_balancer();
             selector.on_redirect("lb", "m1");
             selector.on_failure("m1");

@@ -183,16 +183,27 @@ impl LeaderConnector {
             Err(end) => return end,
         };
         *self.local_ip.lock() = Some(connection.local_ip);
-        let session = ManagerSession {
-            node: self,
-            enrollment: enrollment.clone(),
-            membership,
-            selector,
-            address,
-            is_relayed: plan.is_relayed,
-            connection,
-        };
-        session.run().await
+        let mut is_relayed = false;
+        loop {
+            let session = ManagerSession {
+                node: self,
+                enrollment: enrollment.clone(),
+                membership,
+                selector,
+                address,
+                is_relayed,
+                connection: connection.clone(),
+            };
+            match session.run().await {
+                // Stay on this connection, because a balancer may give the next one to a manager that hangs.
+                SessionEndReason::Redirect { leader, .. }
+                    if !is_relayed && selector.needs_relay(&leader) =>
+                {
+                    is_relayed = true;
+                }
+                end => return end,
+            }
+        }
     }
 
     async fn connect_to_first(

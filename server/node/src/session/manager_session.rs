@@ -258,6 +258,7 @@ impl ManagerSession<'_> {
             membership.update_managers(&welcome.managers);
         }
         let mut address = self.address.to_owned();
+        let mut relayed_by = None;
         let term = welcome.term;
         if welcome.relayed_by.is_empty() {
             tracing::info!("joined: the manager at {address} leads in term {term}");
@@ -269,10 +270,15 @@ impl ManagerSession<'_> {
             );
             state.leader_to_probe = Some(welcome.leader.clone());
             address.clone_from(&welcome.leader);
+            relayed_by = Some(welcome.relayed_by.clone());
         }
-        self.node
-            .status
-            .update(|status| status.connection = SessionStatus::Joined { address, term });
+        self.node.status.update(|status| {
+            status.connection = SessionStatus::Joined {
+                address,
+                term,
+                relayed_by,
+            }
+        });
     }
 
     fn on_lease(
