@@ -2,6 +2,7 @@
 //! outage of DNS.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::thread;
 use std::time::Duration;
 
@@ -113,10 +114,19 @@ fn delete_pod_without_dns() -> Result<()> {
     wait_for_fair_shares().map(drop)
 }
 
-/// Waits until each of three pods gets a quarter to a half of one client's requests.
+/// Checks every gateway, because CoreDNS's cache may have left one with only the replaced pods' addresses.
 fn wait_for_fair_shares() -> Result<Vec<usize>> {
+    let mut shares = Vec::new();
+    for gateway in release::gateway_pods()? {
+        shares = wait_for_fair_shares_at(gateway.address)?;
+    }
+    Ok(shares)
+}
+
+/// Waits until each of three pods gets a quarter to a half of one client's requests.
+fn wait_for_fair_shares_at(gateway: SocketAddr) -> Result<Vec<usize>> {
     retry(90, || {
-        let mut connection = HttpConnection::open(release::gateway_address()?)?;
+        let mut connection = HttpConnection::open(gateway)?;
         let mut requests = BTreeMap::<String, usize>::new();
         for _ in 0..SAMPLE_REQUESTS {
             let body: Value = serde_json::from_str(&connection.get(PATH)?.into_ok()?)?;
