@@ -125,6 +125,9 @@ fn run_full(skips_file: &Path, choice: SuiteChoice) -> Result<()> {
     let others = stage("other tests", || {
         run_nextest("dev", &tiers::full_filterset(), environment)
     });
+    if let (Err(error), Err(_)) = (&quick, &others) {
+        eprintln!("{error:#}");
+    }
     others.and(quick)
 }
 
