@@ -80,6 +80,15 @@ fn overdue_rollbacks<'s>(
     nodes
 }
 
+fn retry_advice(state: &ClusterState, rollout: &Rollout) -> String {
+    if rollout.change == RolloutChange::Version
+        && state.is_team_version(&rollout.fleet, rollout.version)
+    {
+        return "the team publishes a fix, or tries again with `config publish --retry`".into();
+    }
+    format!("publish a fix, or use `{}`", rollout.command("retry"))
+}
+
 fn rollout_alarm(state: &ClusterState, rollout: &Rollout, now: Millis) -> Option<ActiveAlarm> {
     let reason = rollout.reason.as_ref()?;
     let (switched, nodes) = rollout_progress::switched_counts(state, rollout);
@@ -131,10 +140,7 @@ fn rollout_alarm(state: &ClusterState, rollout: &Rollout, now: Millis) -> Option
         (RolloutPhase::RolledBack, _) if now < rollout.since_ms + WATCH_MS => (
             AlarmKind::RolloutRolledBack,
             format!("failed, and the fleet serves v{}", state.serving_version(&rollout.fleet)),
-            format!(
-                "Clients are not affected any more; publish a fix, or use `{}`",
-                rollout.command("retry")
-            ),
+            format!("Clients are not affected any more; {}", retry_advice(state, rollout)),
         ),
         _ => return None,
     };
