@@ -27,6 +27,9 @@ pub struct Rollout {
     /// Names of the nodes without a seat that were sent this version, and have not refused it.
     #[serde(default)]
     pub sent_without_seat: Vec<String>,
+    /// Names of the nodes that are down but may be cut off and still serve an older version. They are not awaited.
+    #[serde(default)]
+    pub cut_off: Vec<String>,
 }
 
 /// Where a rollout stands.

@@ -62,6 +62,29 @@ impl ContactLossRules {
         cut_off
     }
 
+    /// Returns the cut-off nodes that may lack the newest change of their fleet's access list.
+    pub fn nodes_behind_on_access<'a>(
+        &self,
+        state: &'a ClusterState,
+        fleet: &FleetName,
+        now: Millis,
+    ) -> Vec<&'a NodeRecord> {
+        let list = state.access_list(fleet);
+        let changed_ms = list.changed_ms_at(list.meta().revision);
+        if changed_ms == 0 {
+            return Vec::new();
+        }
+        let cut_off = self.cut_off_nodes(state, fleet, now).into_keys();
+        cut_off
+            .filter_map(|node_id| state.node(node_id))
+            .filter(|node| {
+                // The link has failed some time before the node became unreachable.
+                self.unreachable_since(node)
+                    .is_some_and(|since_ms| since_ms <= changed_ms + TOGETHER_MS)
+            })
+            .collect()
+    }
+
     fn unreachable_since(&self, node: &NodeRecord) -> Option<Millis> {
         match node.state {
             NodeState::Unreachable => Some(node.state_since_ms),

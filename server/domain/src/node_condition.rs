@@ -14,6 +14,8 @@ use crate::{ClusterState, Command, Millis, NodeCapability, NodeId, NodeRecord, N
 pub const CONDITION_LEVEL: u32 = 14;
 /// How long a node may lack a session or make no progress. It outlasts a failover and the start of a KrakenD.
 pub const CONDITION_DELAY: Duration = Duration::from_secs(15);
+/// A change of the access list is overdue at this age. Under constant changes, a healthy node always lacks the newest ones.
+const ACCESS_TRANSIT_MS: u64 = 3_000;
 /// Bounds the size of one log entry. The other nodes follow in the next.
 const MAX_NODES_PER_COMMAND: usize = 1_000;
 
@@ -64,7 +66,7 @@ pub struct SessionObservation {
 /// A sign of a fault, which becomes a condition if it lasts.
 struct Symptom {
     kind: NodeConditionKind,
-    /// Changes whenever the node catches up a little. Under constant changes a healthy node is always slightly behind.
+    /// Changes whenever the node applies a version. Under constant publications a healthy node is always slightly behind.
     progress: Option<u64>,
     error: String,
 }
@@ -127,7 +129,7 @@ impl ConditionPlanner {
             let stored = state.node_conditions(node.id).unwrap_or(&none);
             let observed = observe(node);
             let mut conditions = NodeConditions::default();
-            for symptom in find_symptoms(state, node, &observed, stored) {
+            for symptom in find_symptoms(state, node, &observed, stored, now) {
                 let key = (node.id, symptom.kind);
                 let pending = match (previous.remove(&key), stored.raised.get(&symptom.kind)) {
                     (Some(pending), _) if pending.progress == symptom.progress => pending,
@@ -176,6 +178,7 @@ fn find_symptoms(
     node: &NodeRecord,
     observed: &NodeObservation,
     stored: &NodeConditions,
+    now: Millis,
 ) -> Vec<Symptom> {
     let symptom = |kind, progress| Symptom {
         kind,
@@ -191,11 +194,8 @@ fn find_symptoms(
     if ordered > 0 && applied != Some(ordered) && node.refusal_of(ordered).is_none() {
         symptoms.push(symptom(NodeConditionKind::VersionBehind, applied));
     }
-    if is_access_behind(state, node, observed, stored) {
-        symptoms.push(symptom(
-            NodeConditionKind::AccessBehind,
-            observed.access_revision,
-        ));
+    if is_access_behind(state, node, observed, stored, now) {
+        symptoms.push(symptom(NodeConditionKind::AccessBehind, None));
     }
     let accept_error = match &observed.session {
         Some(session) => session.accept_error.as_ref(),
@@ -218,6 +218,7 @@ fn is_access_behind(
     node: &NodeRecord,
     observed: &NodeObservation,
     stored: &NodeConditions,
+    now: Millis,
 ) -> bool {
     let list = state.access_list(&node.fleet);
     let revision = list.meta().revision;
@@ -225,7 +226,9 @@ fn is_access_behind(
         return false;
     }
     if observed.access_revision.is_some() || observed.session.is_some() {
-        return observed.access_revision < Some(revision);
+        let mut unconfirmed = list.changes_after(observed.access_revision.unwrap_or(0));
+        let oldest = unconfirmed.next();
+        return oldest.is_some_and(|record| record.entry.changed_ms + ACCESS_TRANSIT_MS <= now);
     }
     // The node has not reached this leader, so it lacks at least what has changed since its last session.
     let lost_session = stored.raised.get(&NodeConditionKind::NoSession);

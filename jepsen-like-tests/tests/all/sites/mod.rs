@@ -134,6 +134,32 @@ async fn nodes_that_reach_one_follower_through_a_proxy_and_do_not_gossip_are_ful
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn one_connection_is_enough_to_resume_a_relayed_session() -> Result<()> {
+    let group = ManagerGroup::start(3).await?;
+    group.wait_for_newest_level().await?;
+    let follower = vec![node_ports(&group)[group.follower().await?]];
+    let proxy = SiteProxy::start(follower.clone()).await?;
+    let fleet = TestFleet::join(group, |_| proxy.node_settings() + "\ngossip: false").await?;
+    // An election, which a busy machine can cause, costs further connections.
+    loop {
+        let term = fleet.get("/v1/status").await?["term"].clone();
+        let mut tunnels = 0;
+        for _ in 0..2 {
+            proxy.allow(Vec::new());
+            wait_for_nodes(&fleet, "the link is down", |node| node["state"] != "active").await?;
+            let before = proxy.link.tunnels.load(Ordering::Relaxed);
+            proxy.allow(follower.clone());
+            wait_for_nodes(&fleet, "the nodes return", |node| node["state"] == "active").await?;
+            tunnels = proxy.link.tunnels.load(Ordering::Relaxed) - before;
+        }
+        if fleet.get("/v1/status").await?["term"] == term {
+            ensure!(tunnels == NODES, "{tunnels} connections");
+            return Ok(());
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_node_loses_its_relayed_session_and_gets_no_other() -> Result<()> {
     let group = ManagerGroup::start(3).await?;
     group.wait_for_newest_level().await?;
@@ -177,6 +203,37 @@ async fn a_node_that_only_gossips_is_shown_by_every_manager_and_opens_incidents(
         node["conditions"] == json!([])
     })
     .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_without_contact_are_named_by_a_publication_and_after_a_revocation() -> Result<()> {
+    let group = ManagerGroup::start(1).await?;
+    let proxy = SiteProxy::start(node_ports(&group)).await?;
+    let fleet = TestFleet::join(group, |_| proxy.node_settings() + "\ngossip: false").await?;
+    proxy.allow(Vec::new());
+    wait_for_nodes(&fleet, "the nodes are down, but cut off", |node| {
+        node["state"] == "down" && node["cut_off_until"].is_string()
+    })
+    .await?;
+    let has_alarm = async || {
+        let alarms = fleet.get("/v1/status").await?["alarms"].to_string();
+        anyhow::Ok(alarms.contains("nodes-access-behind"))
+    };
+    ensure!(!has_alarm().await?);
+    let revocation = json!({"claim": "jti", "value": "stolen"});
+    fleet
+        .group
+        .post(0, "/v1/fleets/default/revocations", &revocation)
+        .await?;
+    ensure!(has_alarm().await?);
+
+    fleet.publish(&fleet.document("missed"), "", 0).await?;
+    let rollout = fleet.get("/v1/fleets/default/rollout").await?;
+    ensure!(
+        rollout["cut_off"].as_array().map(Vec::len) == Some(NODES),
+        "{rollout}"
+    );
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

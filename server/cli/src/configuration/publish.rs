@@ -65,7 +65,7 @@ impl PostPublishArgs {
             (_, None) => return Ok(()),
         };
         if result.is_ok() {
-            wait::report_nodes_without_seat(client, fleet, published.number, output).await;
+            wait::report_uncounted_nodes(client, fleet, published.number, output).await;
         }
         self.abort_if_failed(client, fleet, published.number, result, output)
             .await

@@ -60,7 +60,7 @@ async fn final_verdict(
     output: OutputFormat,
 ) -> anyhow::Result<anyhow::Result<String>> {
     let Some(id) = staged_id(rollout) else {
-        warn_about_seats(rollout, output);
+        warn_about_uncounted_nodes(rollout, output);
         if was_rolled_back(client, rollout).await {
             // Exit as superseded rather than refused, because a pipeline would react to a refusal with another rollback.
             let text = format!("v{} was replaced by a rollback", rollout.version);
@@ -80,7 +80,7 @@ async fn final_verdict(
     }
     let outcome = staged::verdict(&last.summary, deadline);
     if outcome.is_ok() {
-        warn_about_seats(rollout, output);
+        warn_about_uncounted_nodes(rollout, output);
     }
     rollout.staged = Some(last.summary);
     Ok(outcome)
@@ -133,8 +133,8 @@ pub async fn may_abort(
     Ok(session.name == author)
 }
 
-/// Warns about nodes that keep serving an older version because they are waiting for a seat.
-pub async fn report_nodes_without_seat(
+/// Warns about nodes that keep serving an older version because they are waiting for a seat, or are cut off.
+pub async fn report_uncounted_nodes(
     client: &ApiClient,
     fleet: &str,
     number: u64,
@@ -143,17 +143,25 @@ pub async fn report_nodes_without_seat(
     if output == OutputFormat::Table
         && let Ok(rollout) = client.get(&rollout_path(fleet, number)).await
     {
-        warn_about_seats(&rollout, output);
+        warn_about_uncounted_nodes(&rollout, output);
     }
 }
 
-fn warn_about_seats(rollout: &api::Rollout, output: OutputFormat) {
-    if output == OutputFormat::Table && !rollout.waiting_for_seat.is_empty() {
-        krakend_log::print_stderr!(
-            "warning: without v{} until a seat is free: {}",
-            rollout.version,
-            rollout.waiting_for_seat.join(", ")
-        );
+fn warn_about_uncounted_nodes(rollout: &api::Rollout, output: OutputFormat) {
+    if output != OutputFormat::Table {
+        return;
+    }
+    for (names, until) in [
+        (&rollout.waiting_for_seat, "a seat is free"),
+        (&rollout.cut_off, "there is contact again"),
+    ] {
+        if !names.is_empty() {
+            let version = rollout.version;
+            krakend_log::print_stderr!(
+                "warning: without v{version} until {until}: {}",
+                names.join(", ")
+            );
+        }
     }
 }
 
@@ -314,6 +322,7 @@ mod tests {
             staged: None,
             waiting_for_seat: Vec::new(),
             sent_without_seat: Vec::new(),
+            cut_off: Vec::new(),
         };
         let timeout = Duration::from_secs(30);
         let error = verdict(&rollout(0, 0), timeout).expect_err("nobody has it");

@@ -110,7 +110,11 @@ pub fn all_alarms(context: &AlarmContext, view: &StateView) -> Vec<ActiveAlarm> 
     alarms.extend(crate::licensing::alarms(&context.licensing, view));
     alarms.extend(gossip_blocked_alarm(&view.state));
     alarms.extend(drift_alarm(&view.state));
-    alarms.extend(node_conditions::alarms(state));
+    alarms.extend(node_conditions::alarms(
+        state,
+        context.settings.contact_loss(),
+        clock::group_time_ms(state),
+    ));
     alarms.extend(ejected_hosts::alarms(&view.state));
     alarms.extend(stale_names::alarms(
         state,

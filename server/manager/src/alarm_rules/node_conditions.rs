@@ -1,4 +1,4 @@
-//! Reports active nodes that lack a session, are behind, or cannot accept connections.
+//! Reports nodes that may be serving, but lack a session, are behind, or cannot accept connections.
 
 #[cfg(test)]
 mod tests;
@@ -8,14 +8,19 @@ use std::collections::BTreeMap;
 use krakend_alerting::{ActiveAlarm, AlarmKind};
 use krakend_api as api;
 use krakend_domain::{
-    ClusterState, IncidentValue, NodeCondition, NodeConditionKind, NodeRecord, NodeState,
+    ClusterState, ContactLossRules, IncidentValue, Millis, NodeCondition, NodeConditionKind,
+    NodeRecord, NodeState,
 };
 
 use super::conditions::format_names;
 use crate::clock::rfc3339;
 
 /// One alarm for each fleet and kind of condition.
-pub fn alarms(state: &ClusterState) -> Vec<ActiveAlarm> {
+pub fn alarms(
+    state: &ClusterState,
+    contact_loss: ContactLossRules,
+    now: Millis,
+) -> Vec<ActiveAlarm> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for (node_id, conditions) in state.nodes_with_conditions() {
         let Some(node) = state.node(node_id) else {
@@ -30,8 +35,22 @@ pub fn alarms(state: &ClusterState) -> Vec<ActiveAlarm> {
                 groups
                     .entry((&node.fleet, *kind))
                     .or_default()
-                    .push((node, condition));
+                    .push((node, condition.clone()));
             }
+        }
+    }
+    // Only active nodes have stored conditions, but our DNS still sends clients to those that are cut off.
+    for fleet in state.fleets() {
+        for node in contact_loss.nodes_behind_on_access(state, &fleet.name, now) {
+            let list = state.access_list(&fleet.name);
+            let condition = NodeCondition {
+                since_ms: list.changed_ms_at(list.meta().revision),
+                error: String::new(),
+            };
+            groups
+                .entry((&node.fleet, NodeConditionKind::AccessBehind))
+                .or_default()
+                .push((node, condition));
         }
     }
     let alarms = groups.into_iter().filter_map(|((fleet, kind), affected)| {
@@ -42,6 +61,8 @@ pub fn alarms(state: &ClusterState) -> Vec<ActiveAlarm> {
         let active = state
             .nodes_of(fleet)
             .filter(|node| node.state == NodeState::Active);
+        let cut_off = nodes.iter().filter(|node| node.state != NodeState::Active);
+        let serving_count = active.count() + cut_off.count();
         let description = format!(
             "fleet {fleet}, {}: {}",
             format_names(&nodes),
@@ -51,7 +72,7 @@ pub fn alarms(state: &ClusterState) -> Vec<ActiveAlarm> {
             .fleet(fleet)
             .value(IncidentValue::share(
                 nodes.len() as u64,
-                active.count() as u64,
+                serving_count as u64,
             ))
             .advice(advice(kind));
         Some(alarm)

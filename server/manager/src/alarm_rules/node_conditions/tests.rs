@@ -46,10 +46,18 @@ impl Leader {
                 self.group.apply(command);
             }
         }
-        alarms(&self.group.state)
+        self.alarms()
             .iter()
             .map(|alarm| alarm.kind().to_owned())
             .collect()
+    }
+
+    fn alarms(&self) -> Vec<ActiveAlarm> {
+        let contact_loss = ContactLossRules {
+            grace: Duration::from_secs(60),
+            hold: Duration::from_secs(3_600),
+        };
+        alarms(&self.group.state, contact_loss, self.group.now)
     }
 
     fn fail_over(&mut self) {
@@ -101,14 +109,21 @@ fn a_lost_session_is_reported_after_a_failovers_time_and_survives_a_failover() {
 }
 
 #[test]
-fn a_node_is_behind_only_while_it_makes_no_progress() {
+fn a_node_is_behind_while_a_change_is_overdue_even_if_it_makes_progress() {
     let mut leader = Leader::new();
     for _ in 0..2 * DELAY_S {
         leader.observed.access_revision = Some(leader.revoke() - 1);
         assert!(leader.run(1).is_empty());
     }
-    assert_eq!(leader.run(DELAY_S), ["nodes-access-behind"]);
-    leader.observed.access_revision = Some(2 * DELAY_S);
+    for _ in 0..100 {
+        leader.revoke();
+    }
+    for revision in 2 * DELAY_S..4 * DELAY_S {
+        leader.observed.access_revision = Some(revision);
+        leader.run(1);
+    }
+    assert_eq!(leader.run(1), ["nodes-access-behind"]);
+    leader.observed.access_revision = Some(2 * DELAY_S + 100);
     assert!(leader.run(1).is_empty());
 }
 
@@ -131,11 +146,7 @@ fn a_failure_to_accept_is_reported_at_once_and_until_the_node_says_otherwise() {
         relayed_by: None,
     });
     assert_eq!(leader.run(1), ["nodes-not-accepting"]);
-    assert!(
-        alarms(&leader.group.state)[0]
-            .message()
-            .contains("Too many open files")
-    );
+    assert!(leader.alarms()[0].message().contains("Too many open files"));
     leader.fail_over();
     assert_eq!(leader.run(1), ["nodes-not-accepting"]);
     leader.observed.session = Some(SessionObservation::default());

@@ -15,8 +15,8 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    AppliedVersion, ClusterState, Millis, NodeRecord, NodeState, RolloutPhase, RolloutReason,
-    VersionRecord, VersionStatus, WatchTopic,
+    AppliedVersion, ClusterState, FleetName, Millis, NodeRecord, NodeState, RolloutPhase,
+    RolloutReason, VersionRecord, VersionStatus, WatchTopic,
 };
 use krakend_raft::StateView;
 use serde::Deserialize;
@@ -25,7 +25,7 @@ use utoipa::IntoParams;
 use super::{configuration::parse_fleet_name, staged::rollout_view};
 use crate::peer_status;
 use crate::{
-    clock::rfc3339,
+    clock::{self, rfc3339},
     http::{
         ApiContext,
         openapi::common,
@@ -93,7 +93,7 @@ pub async fn show(
     let Some(deadline) = deadline.filter(|_| body.state == api::RolloutState::InProgress) else {
         return Ok(json_response(
             &initial_view,
-            with_seat_waiters(&api, body).await,
+            with_uncounted_nodes(&api, &fleet, body).await,
         ));
     };
     let _permit = api.shared.blocking_reads.try_acquire().ok_or_else(|| {
@@ -135,11 +135,32 @@ pub async fn show(
     }
     Ok(json_response(
         &final_view,
-        with_seat_waiters(&api, body).await,
+        with_uncounted_nodes(&api, &fleet, body).await,
     ))
 }
 
-async fn with_seat_waiters(api: &ApiContext, mut rollout: api::Rollout) -> api::Rollout {
+/// Names the nodes that serve, or may serve, although the progress does not count them.
+async fn with_uncounted_nodes(
+    api: &ApiContext,
+    fleet: &FleetName,
+    mut rollout: api::Rollout,
+) -> api::Rollout {
+    let state = api.group.stale().state;
+    let now = clock::group_time_ms(&state);
+    let cut_off = api
+        .settings
+        .contact_loss()
+        .cut_off_nodes(&state, fleet, now);
+    for node in cut_off
+        .into_keys()
+        .filter_map(|node_id| state.node(node_id))
+    {
+        let applied = node.applied.as_ref().map(|applied| applied.number);
+        if node.state == NodeState::Down && applied < Some(rollout.version) {
+            rollout.cut_off.push(node.name.clone());
+        }
+    }
+    rollout.cut_off.sort();
     let from_leader = peer_status::fetch_seat_waiters(&api.group).await;
     for waiter in from_leader.unwrap_or_else(|| api.nodes.sessions.seat_waiters()) {
         let serves = waiter.serves.filter(|it| it.0.as_str() == rollout.fleet);
@@ -275,6 +296,7 @@ fn to_api_rollout(state: &ClusterState, version: &VersionRecord) -> api::Rollout
         staged: staged.map(|it| rollout_view::summary(state, it)),
         waiting_for_seat: Vec::new(),
         sent_without_seat: Vec::new(),
+        cut_off: Vec::new(),
     }
 }
 
