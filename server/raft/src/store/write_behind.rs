@@ -32,6 +32,11 @@ const MAX_BACKOFF: Duration = Duration::from_secs(60);
 /// take ten times as much, and the next batch is minutes away.
 const RELEASE_CACHE_BYTES: u64 = 1024 * 1024;
 
+/// The store is rewritten instead of changed if the changed statistics reach this size, and the state's divided by
+/// [`REWRITE_DIVISOR`].
+const MIN_REWRITE_BYTES: u64 = 32 * 1024 * 1024;
+const REWRITE_DIVISOR: u64 = 4;
+
 /// Loading the state is logged from this size upwards. A smaller state loads without a noticeable delay.
 const LOG_LOADING_THRESHOLD_MIB: u64 = 128;
 
@@ -251,36 +256,49 @@ fn write(store: &StateStore, batch: AppliedState) -> Result<u64, StateStoreError
     if state.meta().feature_level >= BUDGET_LEVEL {
         store.split_large_records();
     }
-    if !everything && !store.has_unsplit_records() {
-        // The encoded keys sort differently from their values. In any order but the tree's, each part of a large write would load
-        // most of sled's leaves.
-        let mut keys = keys.into_sorted();
-        keys.sort_by_cached_key(RecordKey::to_bytes);
-        let mut statistics_bytes = 0;
-        let changes = keys.iter().map(|key| {
-            let value = state.encode_record(key);
-            if key.is_statistics() {
-                statistics_bytes += value.as_ref().map_or(0, Vec::len) as u64;
-            }
-            (key.to_bytes(), value)
-        });
-        match store.write(&meta, changes) {
-            Err(error @ StateStoreError::Open { .. }) => {
-                tracing::warn!(%error, "rewriting the applied state");
-            }
-            Err(error) => return Err(error),
-            Ok(()) if store.is_bloated() => {}
-            Ok(()) => {
-                if statistics_bytes >= RELEASE_CACHE_BYTES {
-                    store.release_cache()?;
-                }
-                return Ok(statistics_bytes);
-            }
-        }
+    let keys = keys.into_sorted();
+    let statistics = keys.iter().filter(|key| key.is_statistics());
+    let records = statistics.filter_map(|key| state.encode_record(key));
+    let statistics_bytes = records.map(|record| record.len() as u64).sum();
+    let needs_rewrite = everything
+        || store.has_unsplit_records()
+        || is_rewrite_cheaper(statistics_bytes, store.bytes().load(Ordering::Relaxed));
+    if needs_rewrite || !write_changes(store, &meta, &state, keys)? {
+        let encode_record = |key: &[u8]| state.encode_record(&RecordKey::from_bytes(key).ok()?);
+        store.replace(&meta, state.records(), encode_record)?;
     }
-    let encode_record = |key: &[u8]| state.encode_record(&RecordKey::from_bytes(key).ok()?);
-    store.replace(&meta, state.records(), encode_record)?;
-    Ok(0)
+    if statistics_bytes >= RELEASE_CACHE_BYTES {
+        store.release_cache()?;
+    }
+    Ok(statistics_bytes)
+}
+
+/// sled writes a changed record several times as often as one of a new store, because it rewrites the neighbours too.
+fn is_rewrite_cheaper(changed_bytes: u64, state_bytes: u64) -> bool {
+    changed_bytes >= MIN_REWRITE_BYTES.max(state_bytes / REWRITE_DIVISOR)
+}
+
+/// Returns `false` if the store has to be rewritten afterwards.
+fn write_changes(
+    store: &StateStore,
+    meta: &[u8],
+    state: &ClusterState,
+    mut keys: Vec<RecordKey>,
+) -> Result<bool, StateStoreError> {
+    // The encoded keys sort differently from their values. In any order but the tree's, each part of a large write would load
+    // most of sled's leaves.
+    keys.sort_by_cached_key(RecordKey::to_bytes);
+    let changes = keys
+        .iter()
+        .map(|key| (key.to_bytes(), state.encode_record(key)));
+    match store.write(meta, changes) {
+        Err(error @ StateStoreError::Open { .. }) => {
+            tracing::warn!(%error, "rewriting the applied state");
+            Ok(false)
+        }
+        Err(error) => Err(error),
+        Ok(()) => Ok(!store.is_bloated()),
+    }
 }
 
 fn restore(

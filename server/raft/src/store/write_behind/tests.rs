@@ -1,4 +1,4 @@
-//! Tests that the write-behind recovers from a full disk.
+//! Tests when the write-behind rewrites its store, and that it recovers from a full disk.
 
 use krakend_domain::LogEntry;
 use krakend_storage::{DiskSpace, LogPosition};
@@ -25,6 +25,15 @@ fn apply(shared: &SharedAppliedState, write_behind: &WriteBehind, index: u64) {
     current.unwritten.is_dirty = true;
     drop(current);
     write_behind.record_applied(0);
+}
+
+#[test]
+fn only_a_large_share_of_a_large_state_is_written_as_a_new_store() {
+    let is_cheaper =
+        |changed_mib: u64, state_mib: u64| is_rewrite_cheaper(changed_mib << 20, state_mib << 20);
+    assert!(is_cheaper(200, 500));
+    assert!(!is_cheaper(100, 500));
+    assert!(!is_cheaper(10, 12));
 }
 
 #[test]
