@@ -44,8 +44,9 @@ impl BudgetPlanner {
             voters: control.group.voter_capacities(),
             configured_bytes: control.settings.statistics_max_bytes,
             other_bytes: state.estimate_other_bytes(),
-            // The budget reserves memory for two states, but caches and sessions exist once.
-            leader_bytes: leader_bytes / 2,
+            // The budget reserves memory for two states, but caches and sessions exist once. With the allocator's overhead, they
+            // take one and a half times their size.
+            leader_bytes: leader_bytes * 3 / 4,
         };
         commands.extend(plan_budget(state, &observed));
         let interval = MIN_PLAN_INTERVAL.max(started.elapsed() * PLAN_INTERVAL_FACTOR);
