@@ -5,7 +5,7 @@ use std::{io, path::PathBuf, sync::Arc};
 use krakend_storage::{LogPosition, SnapshotFile, SnapshotFiles};
 use openraft::RaftSnapshotBuilder;
 
-use super::{SharedAppliedState, shared_state::AppliedState};
+use super::{SharedAppliedState, WriteBehind, shared_state::AppliedState};
 use crate::{
     codec, rt,
     types::{Snapshot, SnapshotMeta, TypeConfig},
@@ -17,6 +17,7 @@ pub(crate) struct SnapshotBuilder {
     applied: AppliedState,
     files: SnapshotFiles,
     shared: Arc<SharedAppliedState>,
+    write_behind: Arc<WriteBehind>,
     /// Whether Raft cannot continue without this snapshot.
     is_required: bool,
 }
@@ -24,6 +25,7 @@ pub(crate) struct SnapshotBuilder {
 impl SnapshotBuilder {
     pub(super) fn new(
         shared: Arc<SharedAppliedState>,
+        write_behind: Arc<WriteBehind>,
         files: SnapshotFiles,
         is_required: bool,
     ) -> Self {
@@ -32,6 +34,7 @@ impl SnapshotBuilder {
             applied,
             files,
             shared,
+            write_behind,
             is_required,
         }
     }
@@ -47,6 +50,9 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let files = self.files.clone();
         let built = rt::spawn_background("snapshot", move || build(&applied, &files)).await;
         let built = built.and_then(|it| it);
+        // A stored state older than the snapshot would be rewritten at the next start. It is written only now, because each of
+        // the two writers retains a copy of the windows that change meanwhile.
+        self.write_behind.write_soon();
         match &built {
             Ok(_) => self.shared.snapshot_error.clear(),
             Err(error) if !self.is_required => {

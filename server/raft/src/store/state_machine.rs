@@ -56,11 +56,13 @@ impl StateMachine {
         }
     }
 
-    /// Also has the applied state written. If that were older than the snapshot, the next start would rewrite all of it.
     fn snapshot_builder(&self, is_required: bool) -> SnapshotBuilder {
-        let builder = SnapshotBuilder::new(self.shared.clone(), self.files.clone(), is_required);
-        self.write_behind.write_soon();
-        builder
+        SnapshotBuilder::new(
+            self.shared.clone(),
+            self.write_behind.clone(),
+            self.files.clone(),
+            is_required,
+        )
     }
 
     /// Publishes `last` as the applied index, and sends the buffered responses.
