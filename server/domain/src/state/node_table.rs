@@ -1,6 +1,7 @@
 //! The table of registered nodes, with an index by fleet and a running count of seats.
 
 use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
@@ -11,7 +12,8 @@ use crate::{FleetName, Millis, NodeId, NodeRecord, SeatStatus};
 /// has to scan all nodes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodeTable {
-    by_id: OrdMap<NodeId, NodeRecord>,
+    /// With the records inline, each lookup would miss the cache, and each change would copy the record's neighbours.
+    by_id: OrdMap<NodeId, Arc<NodeRecord>>,
     by_fleet: OrdMap<FleetName, OrdSet<NodeId>>,
     seats: SeatCount,
 }
@@ -53,7 +55,7 @@ impl Drop for NodeRecordGuard<'_> {
 
 impl NodeTable {
     pub(crate) fn get(&self, id: &NodeId) -> Option<&NodeRecord> {
-        self.by_id.get(id)
+        self.by_id.get(id).map(Arc::as_ref)
     }
 
     pub(crate) fn contains_key(&self, id: &NodeId) -> bool {
@@ -65,7 +67,7 @@ impl NodeTable {
     }
 
     pub(crate) fn values(&self) -> impl Iterator<Item = &NodeRecord> {
-        self.by_id.values()
+        self.by_id.values().map(Arc::as_ref)
     }
 
     /// The nodes of a fleet, ordered by id.
@@ -76,15 +78,15 @@ impl NodeTable {
         let ids = self.by_fleet.get(fleet);
         // If the fleet has a large share of all nodes, one scan is faster than a lookup per node.
         let should_scan = ids.is_some_and(|ids| ids.len() > self.by_id.len() / 4);
-        let scanned = should_scan.then(|| self.by_id.values().filter(move |it| it.fleet == *fleet));
+        let scanned = should_scan.then(|| self.values().filter(move |node| node.fleet == *fleet));
         let looked_up = ids.filter(|_| !should_scan).into_iter().flatten();
-        let looked_up = looked_up.filter_map(|id| self.by_id.get(id));
+        let looked_up = looked_up.filter_map(|id| self.get(id));
         scanned.into_iter().flatten().chain(looked_up)
     }
 
     pub(crate) fn insert(&mut self, node: NodeRecord) {
         let (id, fleet, seat) = (node.id, node.fleet.clone(), node.seat);
-        let before = self.by_id.insert(id, node);
+        let before = self.by_id.insert(id, Arc::new(node));
         let seat_before = before.as_ref().map(|before| before.seat);
         self.seats.replace(seat_before, Some(seat));
         if let Some(previous) = before.filter(|before| before.fleet != fleet) {
@@ -102,7 +104,7 @@ impl NodeTable {
 
     /// Borrows a node for modification in place. Its fleet must only be changed through [`Self::insert`].
     pub(crate) fn get_mut(&mut self, id: &NodeId) -> Option<NodeRecordGuard<'_>> {
-        let node = self.by_id.get_mut(id)?;
+        let node = Arc::make_mut(self.by_id.get_mut(id)?);
         Some(NodeRecordGuard {
             seat_before: node.seat,
             node,
