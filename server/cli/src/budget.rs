@@ -81,7 +81,7 @@ fn format_budget(budget: &api::Budget) -> String {
         variant_name(plan.resource)
     ));
     lines.push(format!(
-        "Other       {} of versions, files, keys and other records",
+        "Other       {} of versions, files, keys, other records and the leader's caches",
         format::bytes(plan.other_bytes)
     ));
     let source = if plan.configured {

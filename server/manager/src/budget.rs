@@ -59,7 +59,7 @@ pub fn alarms(state: &ClusterState, now_ms: Millis) -> Vec<ActiveAlarm> {
     }
     if let Some(budget) = state.budget().filter(|budget| budget.is_full) {
         let description = format!(
-            "versions, files, keys and other records take {} MiB, which fills a manager's memory or disk, so new ones are refused: free or add disk space, add memory, lower `keep_versions`, or remove fleets",
+            "versions, files, keys and other records fill a manager's memory or disk ({} MiB with the leader's caches), so new ones are refused: free or add disk space, add memory, lower `keep_versions`, or remove fleets",
             budget.other_bytes >> 20
         );
         alarms.push(ActiveAlarm::new(AlarmKind::StateFull, now_ms, description));
