@@ -8,6 +8,8 @@ use std::sync::atomic::Ordering;
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::wait::{PollResult, until};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::{Value, json};
 
 use crate::group::{ManagerGroup, TIMEOUT};
@@ -234,6 +236,25 @@ async fn nodes_without_contact_are_named_by_a_publication_and_after_a_revocation
         "{rollout}"
     );
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_open_connection_of_a_frozen_node_is_no_session() -> Result<()> {
+    let fleet = TestFleet::start(1).await?;
+    wait_for_nodes(&fleet, "all have sessions", |node| {
+        node["session_manager"].is_string()
+    })
+    .await?;
+    kill(Pid::from_raw(fleet.pool.pid(1)?), Signal::SIGSTOP)?;
+    let path = format!("/v1/nodes/{}", fleet.pool.id(1));
+    until("only its last contact is shown", TIMEOUT, || async {
+        let node = fleet.get(&path).await?;
+        Ok(PollResult::ready_if(
+            node["session_manager"].is_null() && node["heard_at"].is_string(),
+            &node,
+        ))
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -105,10 +105,14 @@ pub fn format_node(node: &api::Node) -> String {
         }),
     );
     add("Moved", node.moved.as_ref().map(format_move));
-    let session = node.session_manager.as_ref();
+    let session = match &node.session_manager {
+        Some(manager) => format!("with {manager}"),
+        None => "silent".into(),
+    };
+    let heard_at = node.heard_at.as_ref();
     add(
         "Session",
-        session.map(|it| format!("with {it}, heard {}", or_dash(node.heard_at.clone()))),
+        heard_at.map(|at| format!("{session}, heard {at}")),
     );
     let drift = node.drift.as_ref();
     add(

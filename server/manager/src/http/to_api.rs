@@ -87,6 +87,8 @@ fn node(api: &ApiContext, state: &ClusterState, node: &NodeRecord) -> api::Node 
         .filter(|_| is_current);
     let applied = node.applied.as_ref();
     let duplicate = crate::alarm_rules::duplicate_ids::find(&api.alarms, node.id);
+    // The connection of a silent node stays open for a while, but is no session.
+    let session = api.nodes.sessions.info(node.id);
     let contact_age_ms = api.nodes.sessions.last_message_age_ms(node.id);
     let last_contact_ms = contact_age_ms.map(|ago| crate::clock::now_ms().saturating_sub(ago));
     api::Node {
@@ -124,7 +126,7 @@ fn node(api: &ApiContext, state: &ClusterState, node: &NodeRecord) -> api::Node 
         refusal: desired
             .and_then(|number| node.refusal_of(number))
             .map(|refusal| refusal.text.clone()),
-        ready: api.nodes.sessions.info(node.id).map(|info| info.ready),
+        ready: session.map(|info| info.ready),
         holds_seat: node
             .seat
             .is_taken(state.decision_time(crate::clock::group_time_ms(state))),
@@ -156,7 +158,7 @@ fn node(api: &ApiContext, state: &ClusterState, node: &NodeRecord) -> api::Node 
             gossip_address: it.gossip_address.clone(),
             returns: it.return_count,
         }),
-        session_manager: last_contact_ms.map(|_| api.settings.name.clone()),
+        session_manager: session.map(|_| api.settings.name.clone()),
         heard_at: last_contact_ms.map(rfc3339),
         relayed_by: state
             .node_conditions(node.id)

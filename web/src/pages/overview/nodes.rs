@@ -134,7 +134,7 @@ fn tile_footer(store: AppStore, node: &Node, outlier: bool) -> AnyView {
     );
     if is_inactive {
         let since = clock::parse(&node.state_since);
-        let label = status_label::for_node_state(node.state).1;
+        let label = status_label::for_node(node).1;
         return view! {
             <div class="tile-foot">
                 <span class="word">{label}</span>
