@@ -32,6 +32,16 @@ struct ReplicationLag {
     ms: Option<u64>,
 }
 
+/// What `status` reads besides the group's status.
+struct GroupDetails {
+    license: api::License,
+    fleets: api::FleetList,
+    managers: api::ManagerList,
+    /// Older managers have neither this nor `levels`.
+    measurements: Option<api::Measurements>,
+    levels: Option<api::FeatureLevel>,
+}
+
 /// The complete output of `status`.
 #[derive(Serialize)]
 struct StatusSummary {
@@ -74,32 +84,45 @@ pub async fn run(client: &ApiClient, watch: WatchArgs, output: OutputFormat) -> 
 /// Fetches the summary from a manager that knows a leader, or else from any that responds. A partitioned or removed manager would
 /// report the group as down.
 async fn fetch_summary(client: &ApiClient) -> anyhow::Result<StatusSummary> {
-    let status: api::GroupStatus = client.get(STATUS_PATH).await?;
+    let (status, details) = tokio::join!(client.get(STATUS_PATH), fetch_details(client));
+    let status: api::GroupStatus = status?;
     if status.leader_id.is_none()
         && client.servers().len() > 1
         && let Some((manager, status)) = find_manager_with_leader(client).await
     {
-        return build_summary(&manager, status).await;
+        return build_summary(&manager, status, fetch_details(&manager).await?).await;
     }
-    build_summary(client, status).await
+    build_summary(client, status, details?).await
+}
+
+async fn fetch_details(client: &ApiClient) -> anyhow::Result<GroupDetails> {
+    Ok(GroupDetails {
+        license: client.get("/v1/license?consistency=stale").await?,
+        fleets: all_fleets(client, STALE_READ).await?,
+        managers: client.get("/v1/managers?consistency=stale").await?,
+        measurements: client.get("/v1/measurements?consistency=stale").await.ok(),
+        levels: client.get("/v1/feature-level?consistency=stale").await.ok(),
+    })
 }
 
 async fn build_summary(
     client: &ApiClient,
     status: api::GroupStatus,
+    details: GroupDetails,
 ) -> anyhow::Result<StatusSummary> {
-    let license: api::License = client.get("/v1/license?consistency=stale").await?;
-    let fleets = all_fleets(client, STALE_READ).await?;
+    let GroupDetails {
+        license,
+        fleets,
+        managers,
+        measurements,
+        levels,
+    } = details;
     // The list of all nodes is large, and only needed because older managers do not count them.
     let is_counted = fleets.fleets.iter().all(|fleet| fleet.live_nodes.is_some());
     let mut nodes = Vec::new();
     if !is_counted || status.health.is_none() {
         nodes = node_lookup::fetch_all_stale(client).await?;
     }
-    let managers: api::ManagerList = client.get("/v1/managers?consistency=stale").await?;
-    // Older managers do not have the measurements endpoint.
-    let measurements = client.get("/v1/measurements?consistency=stale").await;
-    let measurements: Option<api::Measurements> = measurements.ok();
     let mut rollouts = Vec::new();
     let mut nodes_draining = 0;
     for fleet in &fleets.fleets {
@@ -114,9 +137,8 @@ async fn build_summary(
     }
     let for_older_manager = || api::GroupHealth::evaluate(&status, &license, &refusals(&nodes));
     let health = status.health.clone().unwrap_or_else(for_older_manager);
-    let levels = client.get("/v1/feature-level?consistency=stale").await;
     Ok(StatusSummary {
-        feature_level_due: levels.ok().as_ref().and_then(available_level),
+        feature_level_due: levels.as_ref().and_then(available_level),
         healthy: health.healthy,
         problems: health.problems,
         traffic_problems: health.traffic_problems,
