@@ -32,12 +32,12 @@ struct ReplicationLag {
     ms: Option<u64>,
 }
 
-/// What `status` reads besides the group's status.
+/// The API responses that are fetched concurrently with the group's status.
 struct GroupDetails {
     license: api::License,
     fleets: api::FleetList,
     managers: api::ManagerList,
-    /// Older managers have neither this nor `levels`.
+    /// Older managers lack the endpoints for measurements and feature levels.
     measurements: Option<api::Measurements>,
     levels: Option<api::FeatureLevel>,
 }

@@ -189,7 +189,7 @@ fn refresh(context: &AlarmContext) {
     let mut total_cost = Duration::ZERO;
     let mut heap_bytes = 0;
     for fleet in state.fleets() {
-        // Whatever its generation, so that a burst of publications is not evaluated at every poll.
+        // Reuse a recent result of any generation, so that a burst of publications is not evaluated at every poll.
         let recent = cache.slot(&fleet.name).current(0, MIN_REFRESH_INTERVAL);
         let health = recent
             .unwrap_or_else(|| cache.get(&state, &fleet.name, &context.settings.health, interval));

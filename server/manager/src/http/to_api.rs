@@ -87,7 +87,7 @@ fn node(api: &ApiContext, state: &ClusterState, node: &NodeRecord) -> api::Node 
         .filter(|_| is_current);
     let applied = node.applied.as_ref();
     let duplicate = crate::alarm_rules::duplicate_ids::find(&api.alarms, node.id);
-    // The connection of a silent node stays open for a while, but is no session.
+    // Unlike the time of the last message, this is absent for a silent node whose connection is still open.
     let session = api.nodes.sessions.info(node.id);
     let contact_age_ms = api.nodes.sessions.last_message_age_ms(node.id);
     let last_contact_ms = contact_age_ms.map(|ago| crate::clock::now_ms().saturating_sub(ago));
