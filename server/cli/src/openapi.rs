@@ -4,7 +4,6 @@
 mod document;
 mod endpoints;
 mod fields;
-mod route;
 mod security;
 #[cfg(test)]
 mod tests;

@@ -31,7 +31,8 @@ fn sources(folder: &str) -> Vec<(PathBuf, String)> {
 }
 
 /// The folders of the crates in each layer, lowest first.
-const LAYERS: [&[&str]; 6] = [
+const LAYERS: [&[&str]; 7] = [
+    &["server/config/routing", "server/support/forwarded"],
     &[
         "server/domain",
         "server/api",
@@ -149,7 +150,8 @@ fn dashboard_and_command_line_see_the_api_only_and_the_black_box_sees_nothing() 
     assert!(internal_dependencies("web/build").is_empty());
     assert_eq!(internal_dependencies("deploy/xtask"), ["krakend-web-build"]);
     let helpers = [
-        "api", "backup", "bundle", "connect", "document", "format", "log", "redact", "settings",
+        "api", "backup", "bundle", "connect", "document", "format", "log", "redact", "routing",
+        "settings",
     ];
     assert_eq!(
         internal_dependencies("server/cli"),
@@ -173,9 +175,11 @@ fn gossip_storage_and_gateway_know_nothing_of_the_cluster() {
             "krakend-backup",
             "krakend-connect",
             "krakend-document",
+            "krakend-forwarded",
             "krakend-limiter",
             "krakend-log",
             "krakend-redact",
+            "krakend-routing",
             "krakend-template",
         ];
         let mut names = all[folder]
@@ -268,19 +272,19 @@ fn first_segments_after<'a>(root: &str, code: &'a str) -> Vec<&'a str> {
     names
 }
 
-#[test]
-fn the_managers_modules_have_no_import_cycle() {
-    let src = root().join("server/manager/src");
+/// The top-level modules that each top-level module of a crate imports.
+fn module_imports(folder: &str) -> BTreeMap<String, BTreeSet<String>> {
+    let src = root().join(folder);
     let mut imports = BTreeMap::<String, BTreeSet<String>>::new();
-    for (path, text) in sources("server/manager/src") {
+    for (path, text) in sources(folder) {
         let file = path.strip_prefix(&src).expect("inside").with_extension("");
         let parts: Vec<_> = file
             .iter()
             .filter(|it| *it != "mod")
             .map(|it| it.to_string_lossy())
             .collect();
-        // Tests are exempt, because they may assemble a whole manager.
-        if parts.iter().any(|it| it == "tests") {
+        // Tests are exempt, because they may assemble a whole program.
+        if parts.iter().any(|part| part.ends_with("tests")) {
             continue;
         }
         let code = text.split("mod tests {").next().unwrap_or_default();
@@ -292,6 +296,41 @@ fn the_managers_modules_have_no_import_cycle() {
             .or_default()
             .extend(others.map(Into::into));
     }
+    imports
+}
+
+#[test]
+fn a_module_of_the_gateway_imports_lower_layers_only() {
+    let lowest_first = [
+        "base",
+        "config",
+        "protocol",
+        "access",
+        "monitoring",
+        "upstream",
+        "exchange",
+        "features",
+        "check",
+        "server",
+        "engine",
+        "parsers",
+        "lib",
+    ];
+    let layer_of = |module: &str| lowest_first.iter().position(|name| *name == module);
+    let imports = module_imports("server/gateway/src");
+    assert!(imports["engine"].contains("upstream"));
+    for (module, imported) in imports {
+        let layer = layer_of(&module).unwrap_or_else(|| panic!("{module} is in no layer"));
+        for name in imported {
+            let is_lower = layer_of(&name).is_some_and(|other| other < layer);
+            assert!(is_lower, "{module} imports {name}");
+        }
+    }
+}
+
+#[test]
+fn the_managers_modules_have_no_import_cycle() {
+    let mut imports = module_imports("server/manager/src");
     assert!(imports["app"].contains("http") && imports["http"].contains("nodes"));
     // Repeatedly remove the modules that import none of the remaining ones. If a round removes nothing, there is a cycle.
     while !imports.is_empty() {

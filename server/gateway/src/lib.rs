@@ -11,81 +11,66 @@ pub mod schema {
         BACKEND, ConfigValueType, ENDPOINT, FormField, KeySchema, KeySupportLevel, ROUTER, SERVICE,
         SectionSchema,
     };
-    pub use crate::layers::{ConfigLevel, namespaces};
+    pub use crate::features::{ConfigLevel, namespaces};
 }
 
-/// The maximum number of headers in a request or a response. Go has no limit; other servers allow 100.
-const MAX_HEADERS: usize = 1_024;
-
 mod access;
-mod backend_labels;
-mod body_buffer;
-mod cache_budget;
-mod client;
-mod client_wait;
+mod base;
+mod check;
 mod config;
-mod content_coding;
-mod cores;
-mod dns;
-mod encoding;
 mod engine;
-mod error_chain;
-mod event_loop;
 mod exchange;
-pub mod gob;
-mod header_values;
-mod http1;
-mod interrupt;
-mod json;
-mod layers;
-mod limits;
-mod memory_budget;
-mod offload;
-mod open_files;
+mod features;
+mod monitoring;
 pub mod parsers;
-pub mod samples;
-mod send_buffer;
+mod protocol;
 mod server;
-mod statistics;
-mod tls;
-mod truncated_message;
-mod working_memory;
-mod yield_budget;
+mod upstream;
 
-pub use access::{
-    AccessStore, KeyDigest, KeyUsage, RevocationWatch, TokenRevokedError, TokenScreen,
+pub use base::gob;
+pub use monitoring::samples;
+
+pub use access::{AccessStore, KeyDigest, KeyUsage, RevocationWatch};
+pub use base::backend_labels::{host_label, url_pattern_label};
+pub use base::cache_budget::cached_bytes;
+pub use base::cores::{run_on_every_core, set_thread_count};
+pub use base::memory_budget::{BufferLimits, buffered_bytes};
+pub use check::{
+    CheckStrictness, ConfigReport, Finding, FindingGroup, FindingSeverity, IgnoredFeature,
+    KrakendCheckResult, MAX_DOCUMENT_BYTES, ServingEdition, acceptance_advice, check, check_files,
+    check_new, check_new_before_krakend, coerce_like_krakend, dropped_protections,
+    embedded_only_features, health_route, ignored_features, is_root_key, may_have_wildcards, parse,
+    parse_routes,
 };
-pub use backend_labels::{host_label, url_pattern_label};
-pub use cache_budget::cached_bytes;
-pub use client::{ConnectionPool, ConnectionReuse, HttpExchangeError, RequestBody, ResponseBody};
+pub use config::RouteTable;
+pub use config::tls::TlsError;
+pub use config::tls::server_settings::TlsSettings;
 pub use config::{
-    AllowList, BackendConfig, BackendEncoding, CATCH_ALL, CheckStrictness, ClientIpRules,
-    ConfigReport, EndpointConfig, Finding, FindingGroup, FindingSeverity, GoDurationError,
-    IgnoredFeature, KrakendCheckResult, MAX_DOCUMENT_BYTES, OutputEncoding, ServiceConfig,
-    ServingEdition, acceptance_advice, check, check_files, check_new, check_new_before_krakend,
-    coerce_like_krakend, dropped_protections, embedded_only_features, health_route,
-    ignored_features, is_root_key, may_have_wildcards, parse, parse_duration, parse_routes,
+    AllowList, BackendConfig, BackendEncoding, CATCH_ALL, ClientIpRules, EndpointConfig,
+    GoDurationError, OutputEncoding, ServiceConfig, parse_duration,
 };
-pub use cores::{run_on_every_core, set_thread_count};
-pub use dns::{StaleName, set_max_stale as set_dns_max_stale, stale_names};
-pub use engine::{ApplyError, EjectedHost, Engine, PathGuard, RouteTable, open_websockets};
-pub use exchange::canonical_path::AmbiguousPathError;
+pub use engine::{ApplyError, EjectedHost, Engine, PathGuard, open_websockets};
+pub use engine::{TokenRevokedError, TokenScreen};
+pub use exchange::GatewayBody;
 pub use exchange::headers::{GATEWAY_VERSION, gateway_version, remove_connection_options};
-pub use exchange::upload::{OverdueUploadListener, UploadMonitor};
-pub use exchange::{BodyError, GatewayBody};
-pub use header_values::is_event_stream;
+pub use features::limits::{LimitedClient, LimitedClients, SharedLimiter};
+pub use features::security::ip_filter::in_plugin_section as ip_filter_plugin;
+pub use features::{LOG_TARGET, RevokeError};
 pub use krakend_document::SyntaxVersion;
-pub use layers::security::ip_filter::in_plugin_section as ip_filter_plugin;
-pub use layers::{LOG_TARGET, RevokeError};
-pub use limits::{LimitedClient, LimitedClients, SharedLimiter};
-pub use memory_budget::{BufferLimits, buffered_bytes};
-pub use server::{
-    BindError, CertificateValidity, ConnectionLimits, IncomingBody, PortSettings, RequestBodyError,
-    RequestHandler, Server, ShutdownOutcome, TlsSettings, TrustedNetwork, accept_error, dual_stack,
-    listen,
-};
-pub use statistics::{
+pub use monitoring::statistics::{
     BackendStatistics, EndpointStatistics, GatewayStatistics, MAX_SERIES, NO_ROUTE, OTHER,
     RequestRecorder, StatisticsSnapshot, new_sketch,
 };
-pub use tls::TlsError;
+pub use protocol::canonical_path::AmbiguousPathError;
+pub use protocol::header_values::is_event_stream;
+pub use protocol::incoming::{IncomingBody, RequestBodyError};
+pub use protocol::upload::{OverdueUploadListener, UploadMonitor};
+pub use server::{
+    BindError, CertificateValidity, ConnectionLimits, PortSettings, RequestHandler, Server,
+    ShutdownOutcome, accept_error, dual_stack, listen,
+};
+pub use upstream::client::BodyError;
+pub use upstream::client::{
+    ConnectionPool, ConnectionReuse, HttpExchangeError, RequestBody, ResponseBody,
+};
+pub use upstream::dns::{StaleName, set_max_stale as set_dns_max_stale, stale_names};

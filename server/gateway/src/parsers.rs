@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 
-pub use crate::http1::{BodyDecoder, end_of_head, parse_request, parse_response};
+pub use crate::protocol::http1::{BodyDecoder, end_of_head, parse_request, parse_response};
 pub use crate::server::{HeadTranscoder, TranscodeStep};
 
+use crate::base::json::{JsonShape, LazyJson};
 use crate::config::{BackendEncoding, OutputEncoding};
-use crate::encoding::{decode, render};
 use crate::exchange::GatewayBody;
-use crate::json::{JsonShape, LazyJson};
+use crate::exchange::encoding::{decode, render};
 
 /// Parses JSON, and serialises it as a client would receive it. `None` if it is invalid.
 pub fn rewrite_json(text: &Bytes) -> Option<Bytes> {

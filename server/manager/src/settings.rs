@@ -30,7 +30,6 @@ pub use fleet_files::FleetSecretFile;
 pub use https::{HttpsMode, HttpsSettings};
 pub use influx::InfluxSettings;
 pub use partial::PartialSettings;
-pub use proxies::IpNetwork;
 
 const SOURCES: SettingsSources = SettingsSources {
     program: "krakend-cluster-manager",
@@ -103,7 +102,7 @@ pub struct ManagerConfig {
     pub fleet_token_files: Vec<FleetSecretFile>,
     pub isolates_fleet_tokens: bool,
     pub https: HttpsSettings,
-    pub trusted_proxies: Vec<IpNetwork>,
+    pub trusted_proxies: Vec<krakend_forwarded::IpNet>,
     pub timers: TimersProfile,
     pub grace_ms: u64,
     pub reap_ms: u64,

@@ -4,7 +4,8 @@ use bytes::Bytes;
 use krakend_document::endpoint_key;
 use krakend_domain::{Digest, TeamContent, UploadChunk};
 use krakend_gateway::{ConfigReport, Finding, FindingSeverity};
-use krakend_teams::{Composition, TeamEndpoints, Violation, dead_ends, read_submitted};
+use krakend_routing::dead_ends;
+use krakend_teams::{Composition, TeamEndpoints, Violation, read_submitted};
 
 use super::{
     AdmissionContext, AdmissionError, PublishError,
@@ -158,7 +159,17 @@ pub fn endpoints_base(endpoints: &TeamEndpoints) -> Result<String, DocumentError
 }
 
 fn dead_end_report(endpoints: &TeamEndpoints, serving: &Composition) -> ConfigReport {
-    let found = dead_ends(&endpoints.endpoints, serving.platform_endpoints());
+    let own = Vec::from_iter(
+        endpoints
+            .endpoints
+            .iter()
+            .map(krakend_document::endpoint_key),
+    );
+    let platform = serving.platform_endpoints().iter();
+    let found = dead_ends(
+        &own,
+        &Vec::from_iter(platform.map(krakend_document::endpoint_key)),
+    );
     let findings = found.into_iter().map(|dead_end| {
         let message = format!(
             "with this route, KrakenD redirects some requests for the platform's {} to themselves: ask the platform whether clients use that route under your prefix",

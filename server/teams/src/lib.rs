@@ -5,7 +5,6 @@
 //! that means harm.
 
 mod composition;
-mod dead_ends;
 mod declarations;
 mod definition;
 mod endpoints;
@@ -18,7 +17,6 @@ mod tests;
 mod unique_keys;
 
 pub use composition::{Composition, CompositionError};
-pub use dead_ends::{DeadEnd, dead_ends};
 pub use declarations::{DeclarationError, scope_declarations};
 pub use definition::{TeamDefinitionError, is_team_name, normalize_team};
 pub use endpoints::TeamEndpoints;

@@ -3,17 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
 
 use anyhow::{Context, bail, ensure};
+use krakend_routing::{BuiltRoute, METHODS, RouteBuilder, RoutePattern};
 use serde_json::{Map, Value, json};
 
 use super::{
     document::{ApiDocument, Operation},
     fields::EXTENSION_PREFIX,
-    route::{Route, RouteBuilder, overlaps, takes_precedence},
     security::{EndpointSecurity, SchemeMapping, require_mappings},
 };
-
-/// KrakenD routes no other method.
-const ROUTED_METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
 
 #[derive(Default)]
 pub struct ImportOptions {
@@ -68,7 +65,7 @@ pub fn import(
     let mut unroutable = Vec::new();
     let mut warnings = Vec::new();
     for operation in &operations {
-        if !ROUTED_METHODS.contains(&operation.method.as_str()) {
+        if !METHODS.contains(&operation.method.as_str()) {
             warnings.push(format!(
                 "{operation} is left out, because KrakenD does not route its method"
             ));
@@ -118,11 +115,10 @@ pub fn import(
 fn ensure_wider_routes_keep_checks(by_route: &EndpointsByRoute<'_>) -> anyhow::Result<()> {
     let wider = by_route.iter().filter(|(_, endpoint)| endpoint.is_wider);
     for ((path, method), taker) in wider {
+        let route = RoutePattern::new(method, path);
         for ((other_path, other_method), other) in by_route {
-            if method == other_method
-                && overlaps(path, other_path)
-                && takes_precedence(path, other_path)
-            {
+            let other_route = RoutePattern::new(other_method, other_path);
+            if route.overlaps(&other_route) && route.takes_precedence(&other_route) {
                 taker.ensure_checks(&other.origin, &other.security)?;
             }
         }
@@ -139,8 +135,9 @@ fn ensure_unreachable_without_check(
 ) -> anyhow::Result<()> {
     let template = operation.path.split(['?', '#']).next().unwrap_or_default();
     let template = options.public_path(template);
+    let requests = RoutePattern::from_template(&operation.method, &template);
     for ((path, method), taker) in by_route {
-        if *method == operation.method && overlaps(path, &template) {
+        if RoutePattern::new(method, path).overlaps(&requests) {
             let security = EndpointSecurity::new(document, operation, &options.security)
                 .with_context(|| operation.to_string())?;
             taker.ensure_checks(&operation.to_string(), &security)?;
@@ -153,7 +150,7 @@ impl Endpoint {
     fn new(
         document: &ApiDocument,
         operation: &Operation<'_>,
-        route: &Route,
+        route: &BuiltRoute,
         options: &ImportOptions,
     ) -> anyhow::Result<Self> {
         let server = document.server(operation);

@@ -1,7 +1,6 @@
 //! Pairs the endpoints of two documents. [`pair_endpoints`] finds an endpoint's former self, and
 //! [`RouteTransfers`] finds the endpoints between which requests move.
 
-mod route_index;
 mod transfers;
 
 use std::collections::HashMap;
@@ -10,7 +9,6 @@ use serde_json::Value;
 
 use crate::view::{backends, endpoint_key, namespaces_of, route, text};
 use EndpointTrait::{FirstBackendPath, LastSegments, Method, Path};
-pub(crate) use route_index::has_placeholder;
 pub use transfers::{RouteTransfer, RouteTransfers, TransferKind};
 
 /// The traits that a moved endpoint may have kept, strongest evidence first.

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use krakend_routing::has_placeholder;
 use serde_json::Value;
 
 use crate::matcher::{
-    EndpointPair, MatchMode, RouteTransfer, RouteTransfers, has_placeholder, matches,
-    pair_endpoints,
+    EndpointPair, MatchMode, RouteTransfer, RouteTransfers, matches, pair_endpoints,
 };
 use crate::view::{endpoint_key, member, objects, route, text};
 use crate::{NamespaceEffect, NamespaceSpec, RESTRICTING_OPTIONS, namespace, namespaces_of};

@@ -6,11 +6,7 @@ use serde_json::{Map, Value};
 
 use crate::NamespaceSpec;
 
-/// The path of the endpoint that takes every request that no other one matches.
-pub const CATCH_ALL: &str = "/__catchall";
-
-/// Identifies an endpoint by its path and method.
-pub type EndpointKey = (String, String);
+pub use krakend_routing::{CATCH_ALL, EndpointKey};
 
 /// The key under which `object` holds `name`. An exact match wins over one in another case.
 pub fn key_of<'v>(object: &'v Value, name: &str) -> Option<&'v String> {

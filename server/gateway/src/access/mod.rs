@@ -2,7 +2,7 @@
 
 mod digest_cache;
 mod revoked_values;
-mod token_screen;
+pub(crate) mod unverified_token;
 mod watch;
 
 use std::collections::HashMap;
@@ -16,7 +16,6 @@ use tokio::sync::Notify;
 
 use digest_cache::DigestCache;
 use revoked_values::RevokedValues;
-pub use token_screen::{TokenRevokedError, TokenScreen};
 pub(crate) use watch::Credentials;
 pub use watch::RevocationWatch;
 
@@ -147,7 +146,7 @@ impl AccessStore {
         self.generation.load(Ordering::SeqCst)
     }
 
-    fn has_revocations(&self) -> bool {
+    pub(crate) fn has_revocations(&self) -> bool {
         self.has_revocations.load(Ordering::SeqCst)
     }
 

@@ -4,8 +4,8 @@ use std::collections::{HashMap, HashSet};
 
 use serde_json::Value;
 
-use crate::layers::parse_claims;
-use crate::samples::wall_clock_ms;
+use crate::base::clock::wall_clock_ms;
+use crate::base::json::parse_claims;
 
 #[derive(Debug, Default)]
 pub(super) struct RevokedValues {

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 
-use super::{AccessStore, ApiKey, KeyDigest, token_screen};
-use crate::samples::wall_clock_ms;
+use super::{AccessStore, ApiKey, KeyDigest, unverified_token};
+use crate::base::clock::wall_clock_ms;
 
 /// A timer does not follow a change of the wall clock, so a key's expiry is checked at least this often.
 const MAX_EXPIRY_WAIT: Duration = Duration::from_secs(60);
@@ -43,7 +43,7 @@ impl Credentials {
         }
     }
 
-    pub(super) fn unverified(texts: Vec<Vec<u8>>, generation: u64) -> Self {
+    pub(crate) fn unverified(texts: Vec<Vec<u8>>, generation: u64) -> Self {
         Self {
             token: Some((AdmittedToken::Unverified(texts), generation)),
             ..Self::default()
@@ -96,7 +96,9 @@ impl RevocationWatch {
         };
         let is_revoked = match token {
             AdmittedToken::Verified(claims) => self.store.is_token_revoked(claims),
-            AdmittedToken::Unverified(texts) => token_screen::is_any_revoked(&self.store, texts),
+            AdmittedToken::Unverified(texts) => {
+                unverified_token::is_any_revoked(&self.store, texts)
+            }
         };
         if !is_revoked {
             *checked = generation;

@@ -4,10 +4,10 @@ use std::net::{IpAddr, SocketAddr};
 
 use http::header::CONNECTION;
 use http::{HeaderMap, HeaderName};
-use ipnet::IpNet;
+use krakend_forwarded::{
+    AddressSyntax, ForwardedClient, IpNet, forwarded_client, is_in_networks, parse_network,
+};
 use serde_json::{Map, Value};
-
-use crate::header_values;
 
 /// The router options that determine the client's address, interpreted as gin does.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,8 +18,7 @@ pub struct ClientIpRules {
     trusted: Option<Vec<IpNet>>,
     /// Whether `X-Appengine-Remote-Addr` takes precedence.
     app_engine: bool,
-    /// Whether an entry may have a port or brackets, as from Azure's Application Gateway. Gin takes such an entry for invalid.
-    accepts_ports: bool,
+    syntax: AddressSyntax,
 }
 
 impl Default for ClientIpRules {
@@ -31,7 +30,7 @@ impl Default for ClientIpRules {
             ],
             trusted: None,
             app_engine: false,
-            accepts_ports: false,
+            syntax: AddressSyntax::Bare,
         }
     }
 }
@@ -74,7 +73,7 @@ impl ClientIpRules {
             app_engine: self.app_engine && header.is_none(),
             headers: header.map_or_else(|| self.headers.clone(), |it| vec![it]),
             trusted: self.trusted.clone(),
-            accepts_ports: true,
+            syntax: AddressSyntax::WithPort,
         }
     }
 
@@ -84,7 +83,7 @@ impl ClientIpRules {
             headers: self.headers.clone(),
             trusted: Some(self.trusted.clone().unwrap_or_default()),
             app_engine: false,
-            accepts_ports: true,
+            syntax: AddressSyntax::WithPort,
         }
     }
 
@@ -115,7 +114,7 @@ impl ClientIpRules {
         let mut lists = self
             .headers
             .iter()
-            .filter(|name| header_values::contains(headers, name));
+            .filter(|name| headers.keys().any(|sent| sent == *name));
         let found = lists.find_map(|name| self.client_from_header(headers, name));
         found.unwrap_or(peer)
     }
@@ -129,8 +128,10 @@ impl ClientIpRules {
             return Some(peer);
         }
         let was_sent = |name: &&HeaderName| {
+            let lines = headers.get_all(CONNECTION).into_iter();
+            let mut removed = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
             headers.contains_key(*name)
-                || header_values::has_token(headers, CONNECTION, name.as_str())
+                || removed.any(|option| option.trim_ascii().eq_ignore_ascii_case(name.as_ref()))
         };
         match self.headers.iter().find(was_sent) {
             Some(name) => self.client_from_header(headers, name),
@@ -138,40 +139,22 @@ impl ClientIpRules {
         }
     }
 
-    /// Returns the last address in the header that is not a trusted proxy, or the first address if all are trusted. Gives up at
-    /// an invalid entry, because the entries before it may be forged.
     fn client_from_header(&self, headers: &HeaderMap, name: &HeaderName) -> Option<IpAddr> {
-        let mut first = None;
-        for entry in header_values::items(headers, name, b',').rev() {
-            let entry = str::from_utf8(entry).ok()?;
-            let address = self.parse_entry(entry)?.to_canonical();
-            if !self.trusts(address) {
-                return Some(address);
-            }
-            first = Some(address);
-        }
-        first
-    }
-
-    fn parse_entry(&self, entry: &str) -> Option<IpAddr> {
-        if !self.accepts_ports {
-            return entry.parse().ok();
-        }
-        match entry.parse::<SocketAddr>() {
-            Ok(with_port) => Some(with_port.ip()),
-            Err(_) => crate::dns::literal_address(entry),
+        match forwarded_client(headers, name, self.syntax, |address| self.trusts(address)) {
+            ForwardedClient::Found(client) => Some(client),
+            ForwardedClient::Unknown { .. } => None,
         }
     }
 
     fn trusts(&self, address: IpAddr) -> bool {
         let networks = self.trusted.as_ref();
-        networks.is_none_or(|networks| networks.iter().any(|it| it.contains(&address)))
+        networks.is_none_or(|networks| is_in_networks(address, networks))
     }
 }
 
 /// The first entry of `trusted_proxies` that is not a valid address or network. KrakenD trusts neither that entry nor those after
 /// it.
-pub(super) fn first_invalid_proxy(router: &Map<String, Value>) -> Option<&str> {
+pub fn first_invalid_proxy(router: &Map<String, Value>) -> Option<&str> {
     let mut proxies = proxies(router);
     proxies.find_map(|(text, network)| network.is_none().then_some(text))
 }
@@ -185,32 +168,9 @@ fn strings<'a>(router: &'a Map<String, Value>, key: &'static str) -> impl Iterat
     list.into_iter().flatten().filter_map(Value::as_str)
 }
 
-/// Parses a CIDR network, or a single address as a one-host network.
-pub(crate) fn parse_network(text: &str) -> Option<IpNet> {
-    let network = if text.contains('/') {
-        text.parse().ok()?
-    } else {
-        IpNet::from(text.parse::<IpAddr>().ok()?)
-    };
-    // Addresses are compared in their canonical form, so `::ffff:10.0.0.0/104` is `10.0.0.0/8`.
-    let address = network.addr().to_canonical();
-    match network.prefix_len().checked_sub(96) {
-        Some(prefix_length) if address.is_ipv4() => IpNet::new(address, prefix_length).ok(),
-        _ => Some(network),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_check_of_access_reads_an_address_with_brackets_or_a_port() {
-        let rules = ClientIpRules::default().for_access_check();
-        for entry in ["::1", "[::1]", "[::1]:44"] {
-            assert_eq!(rules.parse_entry(entry), "::1".parse().ok(), "{entry}");
-        }
-    }
 
     #[test]
     fn only_trusted_proxies_name_clients() {

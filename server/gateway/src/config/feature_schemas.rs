@@ -1,9 +1,11 @@
 //! The options of the most common namespaces. The check takes its known option names from here, and forms take their fields.
 
+use krakend_document::ConfigLevel;
+
 use super::access_schemas::{API_KEYS, AUTH_ALTERNATIVES, BASIC_AUTH, FORWARD_AUTH, IP_FILTER};
+use super::jws_algorithm::JWS_ALGORITHM_NAMES;
 use super::schema::ConfigValueType::{Any, Duration, Flag, Number, Numbers, Text, Texts};
 use super::schema::{ConfigValueType, KeySchema, KeySupportLevel, SectionSchema, key};
-use crate::layers::{ConfigLevel, JWS_ALGORITHM_NAMES};
 
 /// A namespace that forms offer.
 pub struct FeatureSchema {

@@ -1,197 +1,29 @@
-//! KrakenD configuration, syntax versions 3 and 4: parsing and linting.
+//! A configuration as the gateway needs it, and the description of its format. `check` reads it from a document.
 
-mod accepted_findings;
-mod access_checks;
 mod access_schemas;
-mod backend;
-mod client_ip;
-mod client_limits;
-mod coerce;
-mod duplicate_parser;
-mod duplicates;
+mod builtin_routes;
+pub mod client_ip;
 mod duration;
-mod endpoint;
-mod exposed_routes;
-mod extra;
-pub(crate) mod feature_schemas;
-mod files;
-mod findings;
-mod ignored_features;
-mod krakend_check;
-mod linter;
-mod model;
-mod namespaces;
-mod old_names;
-mod paths;
-mod positions;
-mod protections;
-mod report;
-mod response_filters;
-mod router;
-mod routes;
-pub(crate) mod schema;
-mod service;
-mod severity_rules;
-mod source;
+pub mod feature_schemas;
+pub mod jws_algorithm;
+pub mod model;
+mod route_table;
+pub mod schema;
 mod suggest;
-mod synonyms;
-mod tls_keys;
-mod token_rules;
-mod transport;
-mod unfilled;
-mod websocket;
+pub mod tls;
+pub mod transport_config;
+mod url_pattern;
+mod zero_value;
 
-#[cfg(test)]
-mod tests;
-
-pub(crate) use linter::is_zero_value;
-pub(crate) use paths::{UrlPattern, UrlPatternPart, placeholder};
-pub(crate) use routes::{parameter_count, route as route_of_path};
-pub(crate) use suggest::did_you_mean;
-pub(crate) use transport::{ClientTlsConfig, TransportConfig};
-
-pub use accepted_findings::acceptance_advice;
+pub use builtin_routes::{BuiltinHandler, builtin_routes};
 pub use client_ip::ClientIpRules;
-pub(crate) use client_ip::parse_network;
-pub use coerce::coerce_like_krakend;
 pub use duration::{GoDurationError, parse_duration, parse_nanoseconds};
-pub(crate) use endpoint::METHODS;
-pub use exposed_routes::may_have_wildcards;
-pub use files::check_files;
-pub use ignored_features::{IgnoredFeature, ServingEdition, ignored_features};
-pub use krakend_check::KrakendCheckResult;
 pub use model::{
     AllowList, BackendConfig, BackendEncoding, CATCH_ALL, DnsDiscovery, EndpointConfig,
-    ExtraConfig, GzipProfile, OutputEncoding, RouterOptions, ServiceConfig,
+    ExtraConfig, GzipProfile, OutputEncoding, ServiceConfig,
 };
-pub use report::{CheckStrictness, ConfigReport, Finding, FindingGroup, FindingSeverity};
-pub use router::health_route;
-pub use source::MAX_DOCUMENT_BYTES;
-
-use std::collections::BTreeSet;
-
-use serde_json::Value;
-
-use crate::engine::RouteTable;
-use linter::ConfigLinter;
-use source::ParsedDocument;
-
-/// Whether KrakenD reads this key at the top level of a document.
-pub fn is_root_key(name: &str) -> bool {
-    schema::SERVICE.key(name).is_some()
-}
-
-/// Returns all errors and warnings for a document. Never fails: an unparsable document is reported as a finding too.
-pub fn check(document: &[u8], strictness: CheckStrictness) -> ConfigReport {
-    match parse(document, strictness) {
-        Ok((_, report)) | Err(report) => report,
-    }
-}
-
-/// Like [`check`], for a new document. Also returns the parsed JSON, or `None` if the document is rejected. A placeholder instead
-/// of a secret is rejected here, whereas gateways accept one, because they may have been serving it for a long time.
-pub fn check_new(document: &[u8], strictness: CheckStrictness) -> (ConfigReport, Option<Value>) {
-    let (report, value) = check_new_before_krakend(document, strictness);
-    let value = value.filter(|_| !report.has_errors());
-    (report, value)
-}
-
-/// Like [`check_new`], for when a real KrakenD makes the final decision ([`ConfigReport::merge_krakend_check`]). Returns the JSON
-/// even if it has errors, unless they make KrakenD's check pointless.
-pub fn check_new_before_krakend(
-    document: &[u8],
-    strictness: CheckStrictness,
-) -> (ConfigReport, Option<Value>) {
-    if let Some(report) = check_secret_placeholders(document) {
-        return (report, None);
-    }
-    let (config, report, value) = analyze(document, strictness);
-    (report, value.filter(|_| config.is_some()))
-}
-
-/// Parses a document. On success the report holds the warnings; on failure it holds at least one error.
-pub fn parse(
-    document: &[u8],
-    strictness: CheckStrictness,
-) -> Result<(ServiceConfig, ConfigReport), ConfigReport> {
-    match analyze(document, strictness) {
-        (Some(config), report, _) if !report.has_errors() => Ok((config, report)),
-        (_, report, _) => Err(report),
-    }
-}
-
-/// The routes of a document that a real KrakenD serves, even if [`parse`] finds errors in it. `None` if it is not JSON, or has
-/// an unknown syntax version.
-pub fn parse_routes(document: &[u8]) -> Option<RouteTable> {
-    Some(RouteTable::new(&read_leniently(document)?))
-}
-
-pub(crate) fn read_leniently(document: &[u8]) -> Option<ServiceConfig> {
-    let source = source::read(document).ok()?;
-    read_source(&mut ConfigLinter::new(CheckStrictness::Lenient), &source)
-}
-
-/// The [`Finding::subject`] of every protection in a document that has no effect.
-pub fn dropped_protections(document: &[u8]) -> BTreeSet<String> {
-    let mut linter = ConfigLinter::new(CheckStrictness::Lenient);
-    if let Ok(source) = source::read(document) {
-        read_source(&mut linter, &source);
-    }
-    linter.findings.into_dropped_protections()
-}
-
-/// Describes the features of a document that the embedded gateway has and KrakenD CE lacks, at most 100.
-pub fn embedded_only_features(document: &[u8]) -> Vec<String> {
-    let mut linter = ConfigLinter::new(CheckStrictness::Strict);
-    if let Ok(source) = source::read(document) {
-        read_source(&mut linter, &source);
-    }
-    linter.embedded_only.into_iter().take(100).collect()
-}
-
-/// Parses and lints a document. The value is `None` if it is not JSON, and the configuration is also `None` if its syntax version
-/// is unsupported.
-fn analyze(
-    document: &[u8],
-    strictness: CheckStrictness,
-) -> (Option<ServiceConfig>, ConfigReport, Option<Value>) {
-    let source = match source::read(document) {
-        Ok(source) => source,
-        Err(finding) => return (None, ConfigReport::from_finding(*finding), None),
-    };
-    let mut linter = ConfigLinter::new(strictness);
-    let mut config = read_source(&mut linter, &source);
-    if let Some(config) = &mut config {
-        config.unsupported = std::mem::take(&mut linter.unsupported);
-    }
-    (config, linter.into_report(source.text), Some(source.value))
-}
-
-fn read_source(linter: &mut ConfigLinter, source: &ParsedDocument<'_>) -> Option<ServiceConfig> {
-    let value = &source.value;
-    // Check the version first, because a document in an older syntax would produce findings all over.
-    if !service::check_version(linter, value) {
-        return None;
-    }
-    linter.accepted = accepted_findings::AcceptedFindings::read(linter, value);
-    duplicates::check(linter, value, &source.duplicates);
-    let value = coerce::coerce_document(linter, value);
-    unfilled::check_placeholders(linter, &value, &mut String::new());
-    service::read(linter, &value)
-}
-
-/// Reports the placeholders of redacted secrets and nothing else, because they may be the cause of other errors.
-fn check_secret_placeholders(document: &[u8]) -> Option<ConfigReport> {
-    let text = std::str::from_utf8(document).ok()?;
-    let value = if text.contains(krakend_redact::PLACEHOLDER_PREFIX) {
-        serde_json::from_str(text).ok()?
-    } else {
-        return None;
-    };
-    let mut linter = ConfigLinter::new(CheckStrictness::Strict);
-    for pointer in krakend_redact::find_placeholders(&value) {
-        let message = "this is a placeholder for a hidden secret; enter the secret, or start from `config export` (needs the operator role)".to_owned();
-        linter.error("hidden-secret", pointer, message);
-    }
-    Some(linter.into_report(text)).filter(ConfigReport::has_errors)
-}
+pub use route_table::RouteTable;
+pub use suggest::did_you_mean;
+pub use transport_config::{ClientTlsConfig, TransportConfig};
+pub use url_pattern::{UrlPattern, UrlPatternPart, placeholder};
+pub use zero_value::is_zero_value;

@@ -7,7 +7,7 @@ use krakend_document::SyntaxVersion;
 use serde_json::Value;
 
 use super::client_ip::ClientIpRules;
-use super::transport::TransportConfig;
+use super::transport_config::TransportConfig;
 
 pub use krakend_document::CATCH_ALL;
 
@@ -240,3 +240,15 @@ pub enum BackendEncoding {
     Rss,
     NoOp,
 }
+
+pub(crate) const OUTPUT_ENCODINGS: [(&str, OutputEncoding); 7] = [
+    ("json", OutputEncoding::Json),
+    ("json-collection", OutputEncoding::JsonCollection),
+    ("string", OutputEncoding::String),
+    ("xml", OutputEncoding::Xml),
+    ("yaml", OutputEncoding::Yaml),
+    ("negotiate", OutputEncoding::Negotiate),
+    ("no-op", OutputEncoding::NoOp),
+];
+pub(crate) const BACKEND_ENCODINGS: [&str; 6] =
+    ["json", "safejson", "string", "xml", "rss", "no-op"];

@@ -5,7 +5,7 @@ use ConfigValueType::{
 };
 use KeySupportLevel::{Full, Overridden, TuningOnly, Unsupported};
 
-use super::{backend, endpoint};
+use super::model;
 
 /// The type to which KrakenD's parser coerces a value, however it is written.
 #[derive(Clone, Copy)]
@@ -90,7 +90,7 @@ pub const fn names_in<T, const N: usize>(table: &[(&'static str, T); N]) -> [&'s
     names
 }
 
-const OUTPUT_ENCODINGS: [&str; 7] = names_in(&endpoint::ENCODINGS);
+const OUTPUT_ENCODINGS: [&str; 7] = names_in(&model::OUTPUT_ENCODINGS);
 
 /// The known keys of one section of the document, such as the service or an endpoint.
 pub struct SectionSchema {
@@ -186,7 +186,7 @@ pub static ENDPOINT: SectionSchema = SectionSchema {
     name: "an endpoint",
     keys: &[
         key("endpoint", Text, Full).field("Path", "The path that clients call. A name in braces is a parameter.", "/v1/users/{id}"),
-        key("method", Text, Full).one_of(&endpoint::METHODS).field("Method", "GET if not set.", "GET"),
+        key("method", Text, Full).one_of(&krakend_routing::METHODS).field("Method", "GET if not set.", "GET"),
         key("backend", Objects(&BACKEND), Full),
         key("timeout", Duration, Full).field("Timeout", "The longest wait for all backends, with a unit.", "3s"),
         key("cache_ttl", Duration, Full),
@@ -211,14 +211,12 @@ pub static BACKEND: SectionSchema = SectionSchema {
             "The path to call. It may use the endpoint's parameters.",
             "/users/{id}",
         ),
-        key("method", Text, Full).one_of(&endpoint::METHODS).field(
-            "Backend method",
-            "The endpoint's method if not set.",
-            "GET",
-        ),
+        key("method", Text, Full)
+            .one_of(&krakend_routing::METHODS)
+            .field("Backend method", "The endpoint's method if not set.", "GET"),
         key("disable_host_sanitize", Flag, Full),
         key("encoding", Text, Full)
-            .one_of(&backend::ENCODINGS)
+            .one_of(&model::BACKEND_ENCODINGS)
             .field(
                 "Backend format",
                 "safejson also accepts a JSON array. json if not set.",

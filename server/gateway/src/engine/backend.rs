@@ -5,19 +5,19 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
 use http::{Method, StatusCode, Uri};
+use krakend_routing::{REST_PARAM, escape};
 use tokio::time::timeout_at;
 
 use super::call_recorder::BackendCallRecorder;
 use super::failover::{HostPool, PeakResponseTime, RetryState, TargetList};
 use super::hosts::{BackendHost, BackendHosts};
-use super::wildcards::REST_PARAM;
-use crate::client::BackendCallError;
 use crate::config::{self, AllowList, UrlPattern, UrlPatternPart, placeholder};
-use crate::exchange::attempt::RetryableRequest;
 use crate::exchange::headers::HeaderAllowList;
-use crate::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse, escape, find_param};
-use crate::layers::BuildContext;
-use crate::layers::failing::RejectAllLayer;
+use crate::exchange::retryable_request::RetryableRequest;
+use crate::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse, find_param};
+use crate::features::BuildContext;
+use crate::features::failing::RejectAllLayer;
+use crate::upstream::client::BackendCallError;
 
 /// Chooses a host, and hands the finished request to the backend's own layers.
 pub struct BackendProxy {
@@ -132,7 +132,9 @@ impl BackendProxy {
             let result = self
                 .attempt(target.host, attempt, deadline, Some(&mut retries))
                 .await;
-            let Some(failure) = progress.failure(&result, &pool.options.failure_statuses) else {
+            let Some(failure) =
+                progress.failure(result.as_ref().err(), &pool.options.failure_statuses)
+            else {
                 retries.finish(target);
                 return result;
             };

@@ -1,104 +1,21 @@
-//! The routes that the gateway serves itself, in addition to the configured endpoints: health, debug, echo and automatic OPTIONS.
+//! The responses of the built-in routes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use http::header::{ALLOW, HeaderValue};
 use http::{Response, StatusCode};
+use krakend_routing::escape;
 use serde_json::json;
 
-use crate::config::ServiceConfig;
-use crate::encoding::render;
+use crate::base::json::LazyJson;
+use crate::config::BuiltinHandler;
+use crate::exchange::encoding::render;
 use crate::exchange::headers::{self, VersionHeaders};
-use crate::exchange::{ClientRequest, GatewayBody, escape};
-use crate::json::LazyJson;
+use crate::exchange::{ClientRequest, GatewayBody};
 
-/// The methods that gin's `Any` registers, in the same order.
-const ALL_METHODS: [&str; 9] = [
-    "GET", "POST", "PUT", "PATCH", "HEAD", "OPTIONS", "DELETE", "CONNECT", "TRACE",
-];
 /// The timeout for reading the body of a request to `/__debug/` or `/__echo/`.
 const BODY_READ_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// A route that the gateway serves itself.
-#[derive(Clone, Debug)]
-pub struct BuiltinRoute {
-    pub method: &'static str,
-    /// The path, in the syntax of a configured endpoint.
-    pub path: String,
-    /// The path, in the syntax of the route table.
-    pub route: String,
-    pub handler: BuiltinHandler,
-}
-
-/// Determines the response of a built-in route.
-#[derive(Clone, Debug)]
-pub enum BuiltinHandler {
-    Health,
-    /// Logs the request.
-    Debug,
-    /// Returns a description of the request to the client.
-    Echo,
-    /// Responds with this `Allow` header, which lists the path's methods (`auto_options`).
-    AutoOptions(HeaderValue),
-}
-
-/// The built-in routes of a configuration, in the order in which KrakenD registers them: the first list before the endpoints, and
-/// the second after them.
-pub fn from_config(config: &ServiceConfig) -> (Vec<BuiltinRoute>, Vec<BuiltinRoute>) {
-    let router = &config.router;
-    let health = router.health_path.iter().map(|path| BuiltinRoute {
-        method: "GET",
-        path: path.clone(),
-        route: path.clone(),
-        handler: BuiltinHandler::Health,
-    });
-    let for_all_methods = |is_enabled: bool, path: &'static str, handler: BuiltinHandler| {
-        let methods = ALL_METHODS.into_iter().filter(move |_| is_enabled);
-        methods.map(move |method| BuiltinRoute {
-            method,
-            path: path.to_owned(),
-            route: path.to_owned(),
-            handler: handler.clone(),
-        })
-    };
-    let before_endpoints = health
-        .chain(for_all_methods(
-            router.has_debug,
-            "/__debug/*",
-            BuiltinHandler::Debug,
-        ))
-        .chain(for_all_methods(
-            router.has_echo,
-            "/__echo/*",
-            BuiltinHandler::Echo,
-        ));
-    let mut methods: BTreeMap<(&str, &str), Vec<&str>> = BTreeMap::new();
-    for endpoint in config
-        .endpoints
-        .iter()
-        .filter(|it| router.auto_options && !it.is_catch_all())
-    {
-        let path_methods = methods
-            .entry((&endpoint.endpoint, &endpoint.route))
-            .or_default();
-        path_methods.push(&endpoint.method);
-    }
-    let after_endpoints = methods
-        .into_iter()
-        .filter_map(|((path, route), mut methods)| {
-            methods.sort_unstable();
-            Some(BuiltinRoute {
-                method: "OPTIONS",
-                path: path.to_owned(),
-                route: route.to_owned(),
-                handler: BuiltinHandler::AutoOptions(
-                    HeaderValue::from_str(&methods.join(", ")).ok()?,
-                ),
-            })
-        });
-    (before_endpoints.collect(), after_endpoints.collect())
-}
 
 impl BuiltinHandler {
     pub async fn respond(

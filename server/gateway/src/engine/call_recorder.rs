@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::client::BackendCallError;
 use crate::exchange::ProxyResponse;
-use crate::samples::{BackendCall, FailureKind, RequestTrace};
-use crate::statistics::{BackendCallOutcome, BackendSeries};
+use crate::monitoring::samples::{BackendCall, FailureKind, RequestTrace};
+use crate::monitoring::statistics::{BackendCallOutcome, BackendSeries};
+use crate::upstream::client::BackendCallError;
 
 /// Records one call when it is dropped. A call that has not finished by then counts as abandoned by the client.
 pub(super) struct BackendCallRecorder<'t> {

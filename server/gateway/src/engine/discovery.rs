@@ -7,8 +7,8 @@ use parking_lot::Mutex;
 
 use super::hosts::BackendHost;
 use crate::config::DnsDiscovery;
-use crate::dns::{CachedName, SrvRecord};
-use crate::statistics::GatewayStatistics;
+use crate::monitoring::statistics::GatewayStatistics;
+use crate::upstream::dns::{CachedName, SrvRecord};
 
 /// If the weights add up to more than this, they are scaled down to it, as in KrakenD.
 const MAX_TOTAL_WEIGHT: usize = 100;

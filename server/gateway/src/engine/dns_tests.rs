@@ -15,9 +15,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
 use super::Engine;
-use crate::config::{CheckStrictness, parse};
-use crate::dns::{self, DnsLookupError};
-use crate::statistics::GatewayStatistics;
+use crate::check::{CheckStrictness, parse};
+use crate::monitoring::statistics::GatewayStatistics;
+use crate::upstream::dns::{self, DnsLookupError};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pod on this address responds with 503.

@@ -9,24 +9,24 @@ use http::{HeaderValue, Response, StatusCode, Uri, header};
 
 use super::manipulate::ResponseManipulation;
 use super::websocket;
-use crate::body_buffer::{ReadBodyError, read_body};
-use crate::client::{
-    BackendBody, BackendCallError, HttpClient, RequestHop, ServedByCache, exchange_hop, is_gzip,
-    without_credentials,
-};
+use crate::base::json::LazyJson;
+use crate::base::working_memory;
 use crate::config::{BackendConfig, BackendEncoding, EndpointConfig, UrlPattern};
-use crate::encoding::decode;
-use crate::exchange::attempt::AttemptStage;
-use crate::exchange::{
-    GatewayBody, NextProxy, Proxy, ProxyRequest, ProxyResponse, headers, payload_limit,
+use crate::exchange::encoding::decode;
+use crate::exchange::offload::{MAX_INLINE_SCAN_BYTES, MAX_INLINE_TRANSFORM_BYTES, Workers};
+use crate::exchange::{GatewayBody, NextProxy, Proxy, ProxyRequest, ProxyResponse, headers};
+use crate::features::backend::http::BackendErrorPolicy;
+use crate::features::backend::http_client;
+use crate::features::modifier::martian::{MartianModifier, ReplacementBody};
+use crate::features::qos::http_cache::ServedByCache;
+use crate::features::websocket::WebSocketOptions;
+use crate::protocol::body_buffer::{ReadBodyError, read_body};
+use crate::protocol::header_values;
+use crate::upstream::client::attempt::AttemptStage;
+use crate::upstream::client::{
+    BackendBody, BackendCallError, HttpClient, RequestHop, attribute_to_client, exchange_hop,
+    is_gzip, without_credentials,
 };
-use crate::json::LazyJson;
-use crate::layers::backend::http::BackendErrorPolicy;
-use crate::layers::backend::http_client;
-use crate::layers::modifier::martian::{MartianModifier, ReplacementBody};
-use crate::layers::websocket::WebSocketOptions;
-use crate::offload::{MAX_INLINE_SCAN_BYTES, MAX_INLINE_TRANSFORM_BYTES, Workers};
-use crate::{header_values, working_memory};
 
 /// A larger XML document or feed is decoded on another thread.
 const INLINE_MARKUP_BYTES: usize = 16 * 1024;
@@ -115,7 +115,7 @@ impl BackendFetcher {
         let mut response = match exchange_hop(&self.client, &mut hop, body).await {
             Ok(response) => response,
             Err(error) => {
-                let error = payload_limit::attribute_to_client(error);
+                let error = attribute_to_client(error);
                 match &error {
                     BackendCallError::Exchange(cause) if cause.is_local_shortage() => {
                         set_stage(AttemptStage::NotStarted)

@@ -12,31 +12,29 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
 use http::header::{ALLOW, HeaderValue};
 use http::{Method, Response, StatusCode};
+use krakend_routing::{REST_PARAM, RouteLookup, escape};
 
-use super::builtin_routes::{self, BuiltinHandler};
 use super::failover::HostPool;
 use super::path_guard::PathGuard;
 use super::redirects::{redirect, trailing_slash_target};
-use super::route::{RouteLookup, RouteTable};
-use super::wildcards::REST_PARAM;
-use super::{ApplyError, EngineState, pipeline, with_recorder};
-use crate::client::HttpClient;
-use crate::config::{CATCH_ALL, ServiceConfig};
-use crate::encoding::render;
-use crate::exchange::canonical_path::AmbiguousPathError;
+use super::{ApplyError, EngineState, builtin_routes, pipeline, with_recorder};
+use crate::base::json::LazyJson;
+use crate::config::{self, BuiltinHandler, CATCH_ALL, RouteTable, ServiceConfig};
+use crate::exchange::encoding::render;
 use crate::exchange::headers::{self, VersionHeaders};
 use crate::exchange::{
-    ClientRequest, GatewayBody, NextResponder, Responder, RouteDestination, escape, gzip,
+    ClientRequest, GatewayBody, NextResponder, Responder, RouteDestination, gzip,
 };
-use crate::header_values;
-use crate::json::LazyJson;
-use crate::layers::qos::http_cache::SharedCaches;
-use crate::layers::{
+use crate::features::qos::http_cache::SharedCaches;
+use crate::features::{
     self, BuildContext, FormattedAccessLog, GatewayLog, RetainedLayerStates, ServiceAuthentication,
     ServiceTelemetry,
 };
-use crate::samples::BackendErrorSource;
-use crate::statistics::{EndpointSeries, GatewayStatistics, RequestRecorder};
+use crate::monitoring::samples::BackendErrorSource;
+use crate::monitoring::statistics::{EndpointSeries, GatewayStatistics, RequestRecorder};
+use crate::protocol::canonical_path::AmbiguousPathError;
+use crate::protocol::header_values;
+use crate::upstream::client::HttpClient;
 
 /// A configuration, ready to serve.
 pub struct Gateway {
@@ -96,12 +94,8 @@ impl Gateway {
         if !config.unsupported.is_empty() {
             return Err(ApplyError::Unsupported(config.unsupported.clone()));
         }
-        let (before_endpoints, after_endpoints) = builtin_routes::from_config(&config);
-        let table = Arc::new(RouteTable::with_builtins(
-            &config,
-            &before_endpoints,
-            &after_endpoints,
-        ));
+        let (before_endpoints, after_endpoints) = config::builtin_routes(&config);
+        let table = Arc::new(RouteTable::new(&config));
         table.check_complete().map_err(ApplyError::RouteCollision)?;
         let statistics = &engine.statistics;
         let (log, meters) = if engine.is_silent {
@@ -143,7 +137,7 @@ impl Gateway {
             meters: &meters,
         };
         let endpoints = config.endpoints.iter().map(|endpoint| {
-            let to_error = |error: layers::FeatureError| ApplyError::Backend {
+            let to_error = |error: features::FeatureError| ApplyError::Backend {
                 endpoint: format!("{} {}", endpoint.method, endpoint.endpoint),
                 reason: error.to_string(),
             };
@@ -177,9 +171,13 @@ impl Gateway {
                 .as_ref()
                 .map(LazyJson::from_serializable),
         });
-        let service_layers = if layers::is_any_configured(layers::SERVICE, &config.extra) {
-            let service_layers =
-                layers::wrap(layers::SERVICE, &config.extra, dispatcher.clone(), &context);
+        let service_layers = if features::is_any_configured(features::SERVICE, &config.extra) {
+            let service_layers = features::wrap(
+                features::SERVICE,
+                &config.extra,
+                dispatcher.clone(),
+                &context,
+            );
             Some(service_layers.map_err(|error| ApplyError::Service(error.to_string()))?)
         } else {
             None
@@ -193,7 +191,7 @@ impl Gateway {
             dispatcher,
             service_layers,
         });
-        let entry = layers::wrap(layers::ENTRY, &config.extra, router, &context)
+        let entry = features::wrap(features::ENTRY, &config.extra, router, &context)
             .map_err(|error| ApplyError::Service(error.to_string()))?;
         let entry = gzip::wrap(config.router.gzip, entry);
         Ok(Gateway {

@@ -10,12 +10,13 @@ use tokio::time::{Instant, timeout_at};
 
 use super::discovery::DiscoveredHosts;
 use super::failover::HostAddresses;
-use crate::backend_labels::{host_label, url_pattern_label};
-use crate::client::BackendCallError;
+use crate::base::backend_labels::{host_label, url_pattern_label};
+use crate::config;
 use crate::exchange::ProxyRequest;
-use crate::samples::{BackendCall, FailureKind};
-use crate::statistics::{BackendSeries, GatewayStatistics};
-use crate::{config, dns};
+use crate::monitoring::samples::{BackendCall, FailureKind};
+use crate::monitoring::statistics::{BackendSeries, GatewayStatistics};
+use crate::upstream::client::BackendCallError;
+use crate::upstream::dns;
 
 /// One host with its statistics.
 pub struct BackendHost {

@@ -4,10 +4,10 @@ use std::collections::HashMap;
 
 use compact_str::CompactString;
 
+use crate::base::json::{JsonObject, LazyJson};
 use crate::config::BackendConfig;
-use crate::json::{JsonObject, LazyJson};
-use crate::layers::proxy;
-use crate::layers::proxy::flatmap::FlatmapFilter;
+use crate::features::proxy;
+use crate::features::proxy::flatmap::FlatmapFilter;
 
 /// The response manipulations of one backend, precompiled from its configuration.
 #[derive(Debug)]

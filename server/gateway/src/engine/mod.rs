@@ -10,13 +10,13 @@ mod gateway;
 mod hosts;
 mod manipulate;
 mod path_guard;
-mod path_tree;
 mod pipeline;
 mod redirects;
+mod request_handler;
 mod responder;
-mod route;
+mod telemetry_listeners;
+mod token_screen;
 mod websocket;
-mod wildcards;
 
 #[cfg(test)]
 mod dns_tests;
@@ -25,8 +25,7 @@ mod tests;
 
 pub use failover::EjectedHost;
 pub use path_guard::PathGuard;
-pub(crate) use route::RouteLookup;
-pub use route::RouteTable;
+pub use token_screen::{TokenRevokedError, TokenScreen};
 pub use websocket::open_websockets;
 
 use std::net::SocketAddr;
@@ -40,15 +39,17 @@ use parking_lot::RwLock;
 use serde_json::json;
 
 use crate::access::AccessStore;
+use crate::base::json::LazyJson;
 use crate::config::ServiceConfig;
-use crate::encoding::render;
-use crate::exchange::{ClientBody, ClientRequest, GatewayBody};
-use crate::json::LazyJson;
-use crate::layers::{RemoteKeySets, RevocationStore, RevokeError, TelemetryListeners};
-use crate::limits::SharedLimiter;
-use crate::samples::{BackendErrorSource, RejectionReason};
-use crate::server::IncomingBody;
-use crate::statistics::{GatewayStatistics, NO_ROUTE, RequestRecorder};
+use crate::engine::telemetry_listeners::TelemetryListeners;
+use crate::exchange::encoding::render;
+use crate::exchange::{ClientRequest, GatewayBody};
+use crate::features::limits::SharedLimiter;
+use crate::features::{RemoteKeySets, RevocationStore, RevokeError};
+use crate::monitoring::samples::{BackendErrorSource, RejectionReason};
+use crate::monitoring::statistics::{GatewayStatistics, NO_ROUTE, RequestRecorder};
+use crate::protocol::incoming::IncomingBody;
+use crate::upstream::client::ClientBody;
 use gateway::Gateway;
 
 /// The reason why a configuration was not applied. The engine keeps serving the previous one.

@@ -9,10 +9,10 @@ use std::borrow::Cow;
 use http::Uri;
 use http::request::Parts;
 
-use super::RouteTable;
-use crate::config::{EndpointConfig, ExtraConfig, ServiceConfig, read_leniently};
-use crate::exchange::canonical_path::{AmbiguousPathError, ExtraSlashes, canonical_path};
-use crate::layers::reads_path;
+use crate::check::read_leniently;
+use crate::config::{EndpointConfig, ExtraConfig, RouteTable, ServiceConfig};
+use crate::features::reads_path;
+use crate::protocol::canonical_path::{AmbiguousPathError, ExtraSlashes, canonical_path};
 
 #[derive(Debug)]
 pub struct PathGuard {

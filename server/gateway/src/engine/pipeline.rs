@@ -1,5 +1,7 @@
 //! Assembles the layers of an endpoint from the innermost to the outermost, in KrakenD's order.
 
+use std::sync::Arc;
+
 use http::StatusCode;
 
 use super::backend::BackendProxy;
@@ -8,10 +10,10 @@ use super::responder::EndpointResponder;
 use crate::config::{self, EndpointConfig};
 use crate::exchange::merge::ParallelMerge;
 use crate::exchange::{NextProxy, NextResponder, payload_limit};
-use crate::layers::failing::RejectAllLayer;
-use crate::layers::proxy::{self, concurrent, flatmap, sequential, shadow};
-use crate::layers::qos::http_cache;
-use crate::layers::{self, BackendCallContext, BuildContext, FeatureError};
+use crate::features::failing::RejectAllLayer;
+use crate::features::proxy::{self, concurrent, flatmap, sequential, shadow};
+use crate::features::qos::http_cache::{self, CacheInterceptor};
+use crate::features::{self, BuildContext, CallContextLayer, FeatureError, TelemetryInterceptor};
 
 /// Builds an endpoint with all its layers. Fails with the reason if it cannot be served.
 pub fn endpoint(
@@ -32,15 +34,15 @@ pub fn endpoint(
         endpoint: Some(endpoint),
         ..*context
     };
-    let pipe = layers::wrap(
-        layers::PIPE,
+    let pipe = features::wrap(
+        features::PIPE,
         &endpoint.extra,
         backends(endpoint, &context)?,
         &context,
     )?;
     let pipe = context.meters.wrap_pipe(endpoint, pipe);
     let responder = EndpointResponder::layer(endpoint, &context, pipe);
-    let responder = layers::wrap_endpoint(endpoint, responder, &context)?;
+    let responder = features::wrap_endpoint(endpoint, responder, &context)?;
     let max_payload = proxy::ProxyOptions::for_endpoint(endpoint).max_payload;
     let responder = payload_limit::wrap(
         max_payload.unwrap_or(context.service.router.max_payload),
@@ -101,18 +103,22 @@ fn backend(
         ..*context
     };
     let meters = context.meters;
-    let telemetry = meters.client_telemetry(endpoint, backend);
-    let client = context.client.with_telemetry(telemetry.as_ref());
-    let fetch = BackendFetcher::layer(
-        endpoint,
-        backend,
-        &client.with_cache(http_cache::backend_cache(context)),
-    );
-    let fetch = match telemetry {
-        Some(_) => BackendCallContext::wrap(fetch),
-        None => fetch,
+    let mut client = context.client.clone();
+    if let Some(cache) = http_cache::backend_cache(context) {
+        let next = client.clone();
+        client = client.with_interceptor(CacheInterceptor { cache, next });
+    }
+    let fetch = match meters.client_telemetry(endpoint, backend) {
+        Some(telemetry) => {
+            let next = client.clone();
+            let client = client.with_interceptor(TelemetryInterceptor { telemetry, next });
+            Arc::new(CallContextLayer(BackendFetcher::layer(
+                endpoint, backend, &client,
+            )))
+        }
+        None => BackendFetcher::layer(endpoint, backend, &client),
     };
-    let layered = layers::wrap(layers::BACKEND, &backend.extra, fetch, context)?;
+    let layered = features::wrap(features::BACKEND, &backend.extra, fetch, context)?;
     let backend_proxy = BackendProxy::wrap(backend, layered, context);
     let backend_proxy = meters.wrap_backend(endpoint, backend, backend_proxy);
     Ok(match endpoint.concurrent_calls {

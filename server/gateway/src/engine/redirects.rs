@@ -2,11 +2,12 @@
 
 use http::header::{HeaderMap, HeaderValue};
 use http::{Method, Response, StatusCode};
+use krakend_routing::escape;
 
-use crate::encoding::render;
-use crate::exchange::{GatewayBody, escape};
-use crate::header_values;
-use crate::layers::SkipAccessLog;
+use crate::exchange::GatewayBody;
+use crate::exchange::encoding::render;
+use crate::features::SkipAccessLog;
+use crate::protocol::header_values;
 
 /// The redirect target for a path with a missing or superfluous trailing slash. It restores the prefix that a proxy has stripped
 /// and reported in `X-Forwarded-Prefix`.

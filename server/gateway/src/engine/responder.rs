@@ -7,23 +7,23 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use http::{Response, StatusCode};
+use krakend_routing::escape;
 
 use super::websocket::WebSocketHandshake;
 use crate::access::{AccessStore, Credentials};
-use crate::client::{BackendCallError, client_message, error_message};
+use crate::base::json::LazyJson;
 use crate::config::{AllowList, EndpointConfig, OutputEncoding};
-use crate::encoding::render;
+use crate::exchange::encoding::render;
 use crate::exchange::headers::{self, HeaderAllowList, VersionHeaders};
-use crate::exchange::upload::UploadMonitor;
+use crate::exchange::offload::Workers;
 use crate::exchange::{
-    ClientBody, ClientRequest, GatewayBody, NextProxy, NextResponder, ProxyRequest, ProxyResponse,
-    Responder, escape,
+    ClientRequest, GatewayBody, NextProxy, NextResponder, ProxyRequest, ProxyResponse, Responder,
 };
-use crate::json::LazyJson;
-use crate::layers::websocket::WebSocketOptions;
-use crate::layers::{AccessLogErrors, BuildContext, GatewayLog, PrefixedLog, log_prefix};
-use crate::offload::Workers;
-use crate::samples::RequestTrace;
+use crate::features::websocket::WebSocketOptions;
+use crate::features::{AccessLogErrors, BuildContext, GatewayLog, PrefixedLog, log_prefix};
+use crate::monitoring::samples::RequestTrace;
+use crate::protocol::upload::UploadMonitor;
+use crate::upstream::client::{BackendCallError, ClientBody, client_message, error_message};
 
 /// A response extension that marks a decoded response as lacking some backend's data.
 #[derive(Clone, Copy)]

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use krakend_document::matcher::RouteTransfers;
+use krakend_routing::RouteLookup;
 use serde_json::json;
 
 use super::manipulate::ResponseManipulation;
-use super::route::{RouteLookup, RouteTable};
-use crate::config::{CheckStrictness, ServiceConfig, parse};
-use crate::json::LazyJson;
+use crate::base::json::LazyJson;
+use crate::check::{CheckStrictness, parse};
+use crate::config::{RouteTable, ServiceConfig};
 
 fn config(endpoints: &str) -> ServiceConfig {
     let text = format!("{{\"version\": 3, \"host\": [\"h:80\"], \"endpoints\": [{endpoints}]}}");

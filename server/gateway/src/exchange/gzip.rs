@@ -14,12 +14,13 @@ use http::header::{self, HeaderMap, HeaderValue};
 use http::{Method, Response};
 use hyper::body::{Body as _, Frame};
 
-use super::{BodyError, ClientRequest, GatewayBody, NextResponder, Responder};
+use super::{ClientRequest, GatewayBody, NextResponder, Responder};
+use crate::base::memory_budget::MemoryReservation;
+use crate::base::yield_budget::YieldBudget;
 use crate::config::GzipProfile;
-use crate::content_coding;
-use crate::header_values::{first_text, has_token, is_event_stream, items};
-use crate::memory_budget::MemoryReservation;
-use crate::yield_budget::YieldBudget;
+use crate::protocol::content_coding;
+use crate::protocol::header_values::{first_text, has_token, is_event_stream, items};
+use crate::upstream::client::BodyError;
 
 /// A smaller body is not compressed, because it fits into one packet anyway.
 const MIN_BYTES: u64 = 1_024;

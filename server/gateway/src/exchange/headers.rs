@@ -4,10 +4,10 @@ use std::net::IpAddr;
 
 use http::header::{self, Entry, HeaderMap, HeaderName, HeaderValue};
 use krakend_document::SyntaxVersion;
+use krakend_routing::escape;
 
-use super::escape;
 use crate::config::{AllowList, ServiceConfig};
-use crate::header_values;
+use crate::protocol::header_values;
 
 /// The embedded gateway's real version, as shown to operators.
 pub const GATEWAY_VERSION: &str = concat!("krakend-node/", env!("CARGO_PKG_VERSION"));

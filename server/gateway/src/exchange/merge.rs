@@ -6,9 +6,9 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
 
 use super::{NextProxy, Proxy, ProxyRequest, ProxyResponse};
-use crate::client::BackendCallError;
-use crate::json::LazyJson;
-use crate::offload::{MAX_INLINE_SCAN_BYTES, Workers};
+use crate::base::json::LazyJson;
+use crate::exchange::offload::{MAX_INLINE_SCAN_BYTES, Workers};
+use crate::upstream::client::BackendCallError;
 
 /// Calls all backends concurrently. If their responses have the same member, the backend that comes later in the configuration
 /// wins.

@@ -4,19 +4,17 @@
 //! works on the request to the backends and on their decoded data. Each layer holds the next one, and decides whether to call it.
 //! Requests are boxed, because each layer's future would otherwise copy them several times.
 
-pub mod attempt;
 mod body;
-pub mod canonical_path;
-pub mod escape;
+pub mod encoding;
 pub mod gzip;
 pub mod headers;
 pub mod merge;
+pub mod offload;
 pub mod payload_limit;
-pub mod upload;
+pub mod retryable_request;
 
-pub use body::{BodyError, ClientBody, GatewayBody};
+pub use body::GatewayBody;
 
-use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,18 +22,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::{HeaderMap, Method, Response, StatusCode, Uri};
+use krakend_routing::PathParams;
 use tokio::time::Instant;
 
-use self::attempt::AttemptProgress;
 use crate::access::Credentials;
-use crate::client::BackendCallError;
-use crate::json::LazyJson;
-use crate::memory_budget::MemoryReservation;
-use crate::samples::{FailureKind, RequestTrace};
-use crate::truncated_message::TruncatedMessage;
-
-/// The path parameters by name, and the values that layers add to them, such as `JWT.sub`.
-pub type PathParams = Vec<(String, String)>;
+use crate::base::json::LazyJson;
+use crate::monitoring::samples::RequestTrace;
+use crate::upstream::client::attempt::AttemptProgress;
+use crate::upstream::client::{BackendCallError, ClientBody};
 
 pub fn find_param<'p>(params: &'p [(String, String)], name: &str) -> Option<&'p str> {
     let found = params.iter().find(|(param, _)| param == name);
@@ -177,41 +171,6 @@ pub trait Proxy: Send + Sync {
         &self,
         request: Box<ProxyRequest>,
     ) -> BoxFuture<'_, Result<ProxyResponse, BackendCallError>>;
-}
-
-/// A layer's rejection of a request. It determines the response that the client gets instead of the backends' data.
-#[derive(Debug, thiserror::Error)]
-#[error("{}", TruncatedMessage(.message))]
-pub struct RejectionError {
-    pub status: StatusCode,
-    /// The message for the log. The client also receives it if `return_error_msg` is set.
-    pub message: Cow<'static, str>,
-    /// The content type of the message, if it is not plain text.
-    pub content_type: Option<http::HeaderValue>,
-    pub headers: HeaderMap,
-    /// A condition in the configuration has skipped the backend, so there is no call to count.
-    pub is_skip: bool,
-    /// The request has reached one of the gateway's own limits. See [`BackendCallError::is_gateway_limit`].
-    pub is_gateway_limit: bool,
-    /// How the rejection of a backend call is counted.
-    pub failure: FailureKind,
-    _message_memory: MemoryReservation,
-}
-
-impl RejectionError {
-    pub fn new(status: StatusCode, message: impl Into<Cow<'static, str>>) -> Self {
-        let message = message.into();
-        RejectionError {
-            status,
-            _message_memory: MemoryReservation::for_existing(message.len()),
-            message,
-            is_gateway_limit: false,
-            failure: FailureKind::Other,
-            content_type: None,
-            headers: HeaderMap::new(),
-            is_skip: false,
-        }
-    }
 }
 
 /// The inner layer that a [`Proxy`] calls.

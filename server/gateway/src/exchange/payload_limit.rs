@@ -1,6 +1,5 @@
 //! `max_payload`: rejects a request body by its declared length, or else cuts it off when it passes the limit.
 
-use std::error::Error;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,22 +11,17 @@ use futures::future::BoxFuture;
 use http::{Response, StatusCode};
 use hyper::body::{Body as _, Frame};
 
-use super::{ClientBody, ClientRequest, GatewayBody, NextResponder, Responder};
-use crate::client::BackendCallError;
-use crate::encoding::render;
-use crate::error_chain::find_cause;
-use crate::memory_budget::ExceededLimit;
-use crate::samples::RejectionReason;
-use crate::server::{IncomingBody, RequestBodyError};
+use super::{ClientRequest, GatewayBody, NextResponder, Responder};
+use crate::base::memory_budget::ExceededLimit;
+use crate::exchange::encoding::render;
+use crate::monitoring::samples::RejectionReason;
+use crate::protocol::incoming::IncomingBody;
+use crate::upstream::client::{BackendCallError, ClientBody, PayloadTooLargeError};
 
 struct PayloadLimit {
     limit: ExceededLimit,
     next: NextResponder,
 }
-
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-struct PayloadTooLargeError(ExceededLimit);
 
 #[derive(Debug)]
 struct LimitedBody {
@@ -46,22 +40,6 @@ pub fn wrap(max_bytes: u64, next: NextResponder) -> NextResponder {
         bytes: usize::try_from(max_bytes).unwrap_or(usize::MAX),
     };
     Arc::new(PayloadLimit { limit, next })
-}
-
-/// Recognises an error that this limit or the client's upload has caused, so that no backend is blamed for it.
-pub fn attribute_to_client(error: BackendCallError) -> BackendCallError {
-    let cause: &(dyn Error + 'static) = match &error {
-        BackendCallError::Body(cause) => &**cause,
-        BackendCallError::Exchange(cause) => cause,
-        _ => return error,
-    };
-    if let Some(PayloadTooLargeError(limit)) = find_cause(cause) {
-        BackendCallError::BodyTooLarge(*limit)
-    } else if let Some(error) = find_cause::<RequestBodyError>(cause) {
-        BackendCallError::RequestBody(*error)
-    } else {
-        error
-    }
 }
 
 impl Responder for PayloadLimit {

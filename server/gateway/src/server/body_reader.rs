@@ -7,9 +7,9 @@ use std::task::{Context, Poll, ready};
 use bytes::BytesMut;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::incoming::{BodyDeadlines, IncomingBody, RequestBodyError};
 use super::session::Http1Session;
-use crate::http1::{self, BodyDecoder, BodySender, RequestHead};
+use crate::protocol::http1::{self, BodyDecoder, BodySender, RequestHead};
+use crate::protocol::incoming::{BodyDeadlines, IncomingBody, RequestBodyError};
 
 const CONTINUE_RESPONSE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
 /// The maximum number of bytes that are read ahead before they are needed. Further data waits in the socket.

@@ -22,11 +22,13 @@ use super::client_stream::ClientStream;
 use super::large_heads::LargeHeadQueue;
 use super::proxy_protocol::begins_with_header;
 use super::session::Http1Session;
-use super::{IncomingBody, PortSettings, RequestHandler, ServerPhase, UpgradedConnection, http2};
-use crate::header_values::is_event_stream;
-use crate::http1::RequestParseError;
-use crate::send_buffer;
-use crate::statistics::NO_ROUTE;
+use super::{PortSettings, RequestHandler, ServerPhase, http2};
+use crate::monitoring::statistics::NO_ROUTE;
+use crate::protocol::header_values::is_event_stream;
+use crate::protocol::http1::RequestParseError;
+use crate::protocol::incoming::IncomingBody;
+use crate::protocol::send_buffer;
+use crate::protocol::upgrade::UpgradedConnection;
 
 /// With the kernel's nine probes, a client that has vanished is noticed after 150 seconds.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::StatusCode;
+use krakend_forwarded::is_in_networks;
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio::time::{Instant, timeout};
@@ -15,7 +16,7 @@ use super::RequestHandler;
 use super::connection::{ServerSignals, serve};
 use super::proxy_protocol::read_client_address;
 use super::rejecting_handler::{ConnectionRejection, RejectingHandler};
-use crate::samples::RejectionReason;
+use crate::monitoring::samples::RejectionReason;
 
 /// How long a new connection waits for a permit while idle connections are being closed.
 const PERMIT_TIMEOUT: Duration = Duration::from_millis(100);
@@ -173,12 +174,7 @@ async fn client_address(
     peer: SocketAddr,
     signals: &ServerSignals,
 ) -> io::Result<Option<SocketAddr>> {
-    let is_balancer = signals
-        .settings
-        .borrow()
-        .proxy_protocol_from
-        .iter()
-        .any(|it| it.contains(peer));
+    let is_balancer = is_in_networks(peer.ip(), &signals.settings.borrow().proxy_protocol_from);
     if is_balancer {
         Box::pin(read_client_address(stream, peer)).await
     } else {

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use tokio::sync::Mutex;
 
-use crate::cores;
+use crate::base::cores;
 
 /// A head up to this size is processed at once. Ordinary cookies and tokens fit.
 pub(super) const MAX_ORDINARY_HEAD_BYTES: usize = 16 * 1024;

@@ -9,31 +9,24 @@ mod connection;
 mod connection_limit;
 mod half_close;
 mod http2;
-mod incoming;
 mod large_heads;
 mod proxy_protocol;
 mod rejecting_handler;
 mod session;
 mod settings;
 mod tls;
-mod upgrade;
 
 pub use accept_failure::accept_error;
 pub use bind::{BindError, dual_stack, listen};
 pub use connection_limit::ConnectionLimits;
 pub use http2::{HeadTranscoder, TranscodeStep};
-pub use incoming::{IncomingBody, RequestBodyError};
-pub use proxy_protocol::TrustedNetwork;
 pub use settings::PortSettings;
-pub use tls::{CertificateValidity, TlsSettings};
-pub(crate) use upgrade::{OnUpgrade, UpgradedConnection, UpgradedStream};
+pub use tls::CertificateValidity;
 
-use crate::cores;
-use crate::engine::Engine;
-use crate::exchange::GatewayBody;
-use crate::open_files;
-use crate::statistics::GatewayStatistics;
-use crate::tls::TlsError;
+use crate::base::{cores, open_files};
+use crate::config::tls::TlsError;
+use crate::monitoring::statistics::GatewayStatistics;
+use crate::protocol::incoming::IncomingBody;
 
 use std::io;
 use std::net::SocketAddr;
@@ -86,34 +79,6 @@ pub trait RequestHandler: Clone + Send + Sync + 'static {
     fn deadline(body: &Self::Body) -> Option<tokio::time::Instant>;
 }
 
-impl RequestHandler for Engine {
-    type Body = GatewayBody;
-
-    async fn handle(
-        &self,
-        request: Request<IncomingBody>,
-        peer: SocketAddr,
-    ) -> Response<GatewayBody> {
-        Engine::handle(self, request, peer).await
-    }
-
-    fn statistics(&self) -> &Arc<GatewayStatistics> {
-        Engine::statistics(self)
-    }
-
-    fn is_draining(&self) -> bool {
-        Engine::is_draining(self)
-    }
-
-    fn is_health_path(&self, path: &str) -> bool {
-        Engine::is_health_path(self, path)
-    }
-
-    fn deadline(body: &GatewayBody) -> Option<tokio::time::Instant> {
-        body.deadline()
-    }
-}
-
 /// The result of a graceful shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShutdownOutcome {
@@ -144,12 +109,12 @@ pub struct Server {
 }
 
 impl Server {
-    /// Listens on an address and serves it with the engine. Must be called inside a Tokio runtime.
-    pub fn bind(address: SocketAddr, engine: Engine) -> Result<Server, BindError> {
+    /// Listens on an address and serves it with default settings. Must be called inside a Tokio runtime.
+    pub fn bind(address: SocketAddr, handler: impl RequestHandler) -> Result<Server, BindError> {
         let listener = listen(address)?;
         let started = Self::start(
             listener,
-            engine,
+            handler,
             PortSettings::default(),
             ConnectionLimits::DEFAULT,
         );
@@ -157,12 +122,15 @@ impl Server {
     }
 
     /// Serves a listener that is bound already. Must be called inside a Tokio runtime.
-    pub fn from_listener(listener: std::net::TcpListener, engine: Engine) -> io::Result<Server> {
+    pub fn from_listener(
+        listener: std::net::TcpListener,
+        handler: impl RequestHandler,
+    ) -> io::Result<Server> {
         listener.set_nonblocking(true)?;
         let listener = TcpListener::from_std(listener)?;
         Self::start(
             listener,
-            engine,
+            handler,
             PortSettings::default(),
             ConnectionLimits::DEFAULT,
         )

@@ -1,11 +1,9 @@
 //! The PROXY protocol, versions 1 and 2, by which a TCP load balancer passes on its client's address.
 
 use std::io;
-use std::net::{AddrParseError, IpAddr, SocketAddr};
-use std::str::FromStr;
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use ipnet::IpNet;
 use proxy_header::{Error, ParseConfig, ProxyHeader};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
@@ -13,28 +11,6 @@ use tokio::net::TcpStream;
 /// The timeout for the PROXY header. It is short, because a load balancer sends the header at once.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 const PEEK_BYTES: usize = 512;
-
-/// An address or a network of load balancers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TrustedNetwork(IpNet);
-
-impl FromStr for TrustedNetwork {
-    type Err = AddrParseError;
-
-    fn from_str(text: &str) -> Result<Self, AddrParseError> {
-        let text = text.trim();
-        let network = text
-            .parse()
-            .or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
-        network.map(Self)
-    }
-}
-
-impl TrustedNetwork {
-    pub(super) fn contains(&self, peer: SocketAddr) -> bool {
-        self.0.contains(&peer.ip().to_canonical())
-    }
-}
 
 /// Whether these bytes begin like a header. The HTTP parser has skipped the two empty lines with which version 2 begins.
 pub(super) fn begins_with_header(bytes: &[u8]) -> bool {

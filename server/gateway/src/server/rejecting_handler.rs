@@ -8,11 +8,12 @@ use http::{Request, Response, StatusCode};
 use http_body_util::Either;
 use tokio::time::Instant;
 
-use super::{IncomingBody, RequestHandler};
-use crate::encoding::render;
+use super::RequestHandler;
 use crate::exchange::GatewayBody;
-use crate::samples::{BackendErrorSource, RejectionReason};
-use crate::statistics::{GatewayStatistics, NO_ROUTE};
+use crate::exchange::encoding::render;
+use crate::monitoring::samples::{BackendErrorSource, RejectionReason};
+use crate::monitoring::statistics::{GatewayStatistics, NO_ROUTE};
+use crate::protocol::incoming::IncomingBody;
 
 /// Why a connection is not admitted.
 #[derive(Clone, Copy)]

@@ -20,14 +20,16 @@ use super::body_reader::RequestBodyReader;
 use super::client_stream::ClientStream;
 use super::connection::{ClientConnection, is_endless_stream};
 use super::half_close::HalfCloseProbe;
-use super::incoming::BodyDeadlines;
 use super::large_heads::MAX_ORDINARY_HEAD_BYTES;
 use super::settings::PortSettings;
-use super::upgrade::{OnUpgrade, UpgradeTask};
-use crate::event_loop;
-use crate::http1::{self, BodyFraming, BodyWriter, RequestHead, RequestParseError, WriteBuffer};
-use crate::memory_budget::MemoryReservation;
-use crate::yield_budget::YieldBudget;
+use crate::base::event_loop;
+use crate::base::memory_budget::MemoryReservation;
+use crate::base::yield_budget::YieldBudget;
+use crate::protocol::http1::{
+    self, BodyFraming, BodyWriter, RequestHead, RequestParseError, WriteBuffer,
+};
+use crate::protocol::incoming::BodyDeadlines;
+use crate::protocol::upgrade::{OnUpgrade, UpgradeTask};
 
 /// After this many requests that were already waiting to be read, a connection lets the others of its core run.
 const MAX_PIPELINED_REQUESTS: usize = 8;

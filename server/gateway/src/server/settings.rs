@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use krakend_document::namespace;
+use krakend_forwarded::IpNet;
 use serde_json::{Map, Value};
 
-use super::TrustedNetwork;
 use super::session::ClientTimeouts;
-use super::tls::{LoadedServerTls, TlsSettings};
-use crate::config::{coerce_like_krakend, parse_duration};
-use crate::tls::{TlsError, is_true};
+use super::tls::LoadedServerTls;
+use crate::check::coerce_like_krakend;
+use crate::config::parse_duration;
+use crate::config::tls::server_settings::TlsSettings;
+use crate::config::tls::{TlsError, is_true};
 
 /// Go's default size limit for a request head. The minimum below is the smallest limit that hyper accepts.
 const DEFAULT_HEAD_LIMIT_BYTES: usize = (1 << 20) + 4_096;
@@ -29,7 +31,7 @@ pub struct PortSettings {
     /// Whether HTTP/2 is also accepted without TLS.
     pub(super) h2c: bool,
     /// The peers that begin their connections with a PROXY protocol header.
-    pub(super) proxy_protocol_from: Vec<TrustedNetwork>,
+    pub(super) proxy_protocol_from: Vec<IpNet>,
 }
 
 impl Default for PortSettings {
@@ -90,7 +92,7 @@ impl PortSettings {
 
     /// Expects the PROXY protocol from these balancers.
     #[must_use]
-    pub fn with_proxy_protocol_from(mut self, networks: &[TrustedNetwork]) -> Self {
+    pub fn with_proxy_protocol_from(mut self, networks: &[IpNet]) -> Self {
         self.proxy_protocol_from = networks.to_vec();
         self
     }

@@ -1,53 +1,16 @@
 //! The `trusted_proxies` setting.
 
-use std::net::IpAddr;
-
+use krakend_forwarded::{IpNet, parse_network};
 use krakend_settings::parse_list;
 
 use super::SettingsError;
 
-/// A CIDR range such as `10.0.0.0/8`, or a single address.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct IpNetwork {
-    address: IpAddr,
-    prefix: u32,
-}
-
-impl IpNetwork {
-    fn parse(text: &str) -> Option<Self> {
-        let (address, prefix) = match text.split_once('/') {
-            Some((address, prefix)) => (address, Some(prefix.parse().ok()?)),
-            None => (text, None),
-        };
-        let address = address.trim_start_matches('[').trim_end_matches(']');
-        let address: IpAddr = address.parse().ok()?;
-        let (_, length) = bits(address);
-        let prefix = prefix.unwrap_or(length);
-        (prefix <= length).then_some(Self { address, prefix })
-    }
-
-    pub fn contains(&self, address: IpAddr) -> bool {
-        let ((ours, length), (theirs, other)) = (bits(self.address), bits(address));
-        // With prefix length 0 all bits are shifted out, so every address of the family matches.
-        let differing = (ours ^ theirs).checked_shr(length - self.prefix);
-        length == other && differing.unwrap_or(0) == 0
-    }
-}
-
-/// Returns an address as an integer, and its width in bits.
-fn bits(address: IpAddr) -> (u128, u32) {
-    match address {
-        IpAddr::V4(address) => (u32::from(address).into(), 32),
-        IpAddr::V6(address) => (address.into(), 128),
-    }
-}
-
 /// Parses the proxies that are trusted to report a request's client address.
-pub(super) fn resolve(configured: Option<&[String]>) -> Result<Vec<IpNetwork>, SettingsError> {
+pub(super) fn resolve(configured: Option<&[String]>) -> Result<Vec<IpNet>, SettingsError> {
     let configured = parse_list(configured.unwrap_or_default()).into_iter();
     configured
         .map(|text| {
-            IpNetwork::parse(&text).ok_or(SettingsError::Value {
+            parse_network(&text.replace(['[', ']'], "")).ok_or(SettingsError::Value {
                 key: "trusted_proxies",
                 value: text,
                 reason: "write addresses or networks, for instance 192.168.1.5 or 10.0.0.0/8"
@@ -62,8 +25,8 @@ mod tests {
     use super::*;
 
     fn contains(network: &str, address: &str) -> bool {
-        let network = IpNetwork::parse(network).expect("a network");
-        network.contains(address.parse().expect("an address"))
+        let networks = resolve(Some(&[network.into()])).expect("a network");
+        krakend_forwarded::is_in_networks(address.parse().expect("an address"), &networks)
     }
 
     #[test]

@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use krakend_gateway::{ConnectionLimits, TrustedNetwork};
+use krakend_forwarded::IpNet;
+use krakend_gateway::ConnectionLimits;
 use thiserror::Error;
 
 use super::{ConfigOverrides, EngineKind};
@@ -71,7 +72,7 @@ pub struct RuntimeOptions {
     /// The connection limits of the public port.
     pub connection_limits: ConnectionLimits,
     /// The balancers that speak the PROXY protocol on the public port.
-    pub proxy_protocol_from: Vec<TrustedNetwork>,
+    pub proxy_protocol_from: Vec<IpNet>,
     /// Whether connections wait in the kernel's queue for the first configuration, instead of getting 503.
     pub queues_until_configured: bool,
 }

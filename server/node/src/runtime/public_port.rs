@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use krakend_forwarded::IpNet;
 use krakend_gateway::{
-    BindError, ConnectionLimits, PortSettings, RequestHandler, Server, TlsError, TrustedNetwork,
-    listen,
+    BindError, ConnectionLimits, PortSettings, RequestHandler, Server, TlsError, listen,
 };
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
@@ -24,7 +24,7 @@ pub(super) struct PublicPort<H> {
     handler: H,
     rebind: RebindPolicy,
     limits: ConnectionLimits,
-    proxy_protocol_from: Vec<TrustedNetwork>,
+    proxy_protocol_from: Vec<IpNet>,
     /// How long in-flight requests may continue on the old address after the address changes.
     drain_timeout: Duration,
     state: Mutex<PublicPortState>,

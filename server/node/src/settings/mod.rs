@@ -79,7 +79,7 @@ impl GatewayChoice {
 /// Reads `proxy_protocol_from`. Each text may hold several networks, separated by commas or blanks.
 pub(crate) fn parse_networks(
     texts: &[String],
-) -> Result<Vec<krakend_gateway::TrustedNetwork>, krakend_settings::SettingsError> {
+) -> Result<Vec<krakend_forwarded::IpNet>, krakend_settings::SettingsError> {
     let items = texts
         .iter()
         .flat_map(|it| it.split([',', ' ']))
@@ -92,7 +92,7 @@ pub(crate) fn parse_networks(
         )
     };
     items
-        .map(|it| it.parse().map_err(|_| invalid(it)))
+        .map(|text| krakend_forwarded::parse_network(text.trim()).ok_or_else(|| invalid(text)))
         .collect()
 }
 
@@ -269,7 +269,7 @@ pub struct NodeSettings {
     pub shutdown_delay: Duration,
     pub shutdown_grace: Duration,
     pub limits: LimitSettings,
-    pub proxy_protocol_from: Vec<krakend_gateway::TrustedNetwork>,
+    pub proxy_protocol_from: Vec<krakend_forwarded::IpNet>,
     pub request_samples: SampleOptions,
     pub retry_max: Duration,
     pub log_format: LogFormat,

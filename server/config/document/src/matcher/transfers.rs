@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::route_index::{RouteIndex, RoutePattern};
+use krakend_routing::{RouteIndex, RoutePattern};
+
 use crate::EndpointKey;
 
 /// Bounds the search for routes that overlap in part. Each `/a/{id}` overlaps each `/{tenant}/b`, so
@@ -51,7 +52,7 @@ impl<'k> RouteTransfers<'k> {
         let mut steps_left = MAX_OVERLAP_STEPS;
         for (own, other, other_index) in [(new, old, &old_index), (old, new, &new_index)] {
             for key in own.keys().filter(|key| !other.contains_key(*key)) {
-                let route = RoutePattern::new(key);
+                let route = RoutePattern::from_key(key);
                 shared_requests.extend(other_index.overlaps(&route, &mut steps_left));
                 requests.push(route);
             }
@@ -68,8 +69,8 @@ impl<'k> RouteTransfers<'k> {
             if from == to || !pairs.insert((from, to)) {
                 continue;
             }
-            let is_all_of_old = RoutePattern::new(from) == requests;
-            let is_all_of_new = RoutePattern::new(to) == requests;
+            let is_all_of_old = RoutePattern::from_key(from) == requests;
+            let is_all_of_new = RoutePattern::from_key(to) == requests;
             let kind = if is_all_of_old && is_all_of_new {
                 TransferKind::Renamed
             } else if is_all_of_new || new.contains_key(from) {

@@ -10,10 +10,9 @@ use http_body_util::{BodyExt as _, Limited};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{HostPool, Target, TargetList, log_recovery};
-use crate::client::{RequestHop, exchange_hop};
-use crate::exchange::ClientBody;
-use crate::exchange::attempt::HostFailure;
-use crate::open_files;
+use crate::base::open_files;
+use crate::upstream::client::attempt::HostFailure;
+use crate::upstream::client::{ClientBody, RequestHop, exchange_hop};
 
 const MAX_CONCURRENT_CHECKS: usize = 32;
 /// A body up to this size is read, so that the connection can be reused.

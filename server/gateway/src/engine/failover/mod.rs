@@ -19,12 +19,12 @@ pub use retry::RetryState;
 pub use targets::{HostAddresses, Target, TargetList};
 
 use super::hosts::BackendHosts;
-use crate::backend_labels::host_label;
-use crate::client::HttpClient;
+use crate::base::backend_labels::host_label;
 use crate::config::BackendConfig;
-use crate::exchange::attempt::HostFailure;
-use crate::layers::BuildContext;
-use crate::layers::failover::FailoverOptions;
+use crate::features::BuildContext;
+use crate::features::failover::FailoverOptions;
+use crate::upstream::client::HttpClient;
+use crate::upstream::client::attempt::HostFailure;
 use pool_state::PoolState;
 
 /// A backend host that gets no requests because it fails.

@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use tokio::time::Instant;
 
-use crate::exchange::attempt::HostFailure;
-use crate::layers::failover::FailoverOptions;
+use crate::features::failover::FailoverOptions;
+use crate::upstream::client::attempt::HostFailure;
 
 /// The budget is counted in hundredths of a retry.
 const RETRY_COST: u64 = 100;

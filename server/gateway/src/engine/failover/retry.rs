@@ -3,7 +3,9 @@
 use tokio::time::Instant;
 
 use super::{HostPool, PeakResponseTime, Target, TargetList};
-use crate::exchange::attempt::{AttemptProgress, AttemptStage, HostFailure, RetryConditions};
+use crate::upstream::client::attempt::{
+    AttemptProgress, AttemptStage, HostFailure, RetryConditions,
+};
 
 /// The attempts of one request.
 pub struct RetryState<'p> {

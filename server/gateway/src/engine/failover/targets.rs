@@ -8,10 +8,10 @@ use http::Uri;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 
-use crate::backend_labels::host_label;
-use crate::client::HttpClient;
-use crate::dns::Destination;
+use crate::base::backend_labels::host_label;
 use crate::engine::hosts::BackendHost;
+use crate::upstream::client::HttpClient;
+use crate::upstream::dns::Destination;
 
 /// One address of a host, or the whole host if it has only one.
 #[derive(Clone, Copy)]

@@ -10,13 +10,13 @@ use http::{Response, StatusCode, Version};
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 
 use crate::access::RevocationWatch;
-use crate::client::BackendCallError;
-use crate::encoding::render;
+use crate::exchange::encoding::render;
 use crate::exchange::{ClientRequest, GatewayBody, ProxyResponse};
-use crate::header_values::{has_token, items};
-use crate::layers::PrefixedLog;
-use crate::layers::websocket::WebSocketOptions;
-use crate::server::OnUpgrade;
+use crate::features::PrefixedLog;
+use crate::features::websocket::WebSocketOptions;
+use crate::protocol::header_values::{has_token, items};
+use crate::protocol::upgrade::OnUpgrade;
+use crate::upstream::client::BackendCallError;
 
 const WEBSOCKET: HeaderValue = HeaderValue::from_static("websocket");
 const VERSION: HeaderValue = HeaderValue::from_static("13");

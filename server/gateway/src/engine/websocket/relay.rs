@@ -20,10 +20,10 @@ use tokio_tungstenite::tungstenite::protocol::frame::{CloseFrame, Frame, FrameHe
 use tokio_util::sync::CancellationToken;
 
 use crate::access::RevocationWatch;
-use crate::http1;
-use crate::layers::PrefixedLog;
-use crate::layers::websocket::WebSocketOptions;
-use crate::server::{UpgradedConnection, UpgradedStream};
+use crate::features::PrefixedLog;
+use crate::features::websocket::WebSocketOptions;
+use crate::protocol::http1;
+use crate::protocol::upgrade::{UpgradedConnection, UpgradedStream};
 
 /// The pongs with this payload respond to the gateway's pings, and are not relayed.
 const PING_PAYLOAD: &[u8] = b"krakend-node";
@@ -422,7 +422,7 @@ mod tests {
                 backend_timeout: hour,
                 write_timeout: hour,
             };
-            let log = PrefixedLog::new(&crate::layers::GatewayLog::disabled().into(), "");
+            let log = PrefixedLog::new(&crate::features::GatewayLog::disabled().into(), "");
             let relay = async move {
                 run(
                     client,

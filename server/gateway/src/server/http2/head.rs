@@ -5,7 +5,7 @@ use http::header::{HeaderMap, HeaderName};
 use http::{Method, StatusCode};
 
 use super::hpack::{field_size, write_literal};
-use crate::http1::{MAX_TARGET_BYTES, escape_target};
+use crate::protocol::http1::{MAX_TARGET_BYTES, escape_target};
 
 /// Holds the status for a head that exceeds a limit, in the request that replaces it. A client that sends this header only has its
 /// own request rejected.

@@ -32,11 +32,11 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use super::activity::ActiveRequestGuard;
 use super::connection::{ClientConnection, ServerSignals, drive, is_endless_stream};
-use super::incoming::BodyDeadlines;
 use super::large_heads::MAX_ORDINARY_HEAD_BYTES;
 use super::session::start_write_timeout;
-use super::{IncomingBody, PortSettings, RequestHandler};
-use crate::memory_budget::MemoryReservation;
+use super::{PortSettings, RequestHandler};
+use crate::base::memory_budget::MemoryReservation;
+use crate::protocol::incoming::{BodyDeadlines, IncomingBody};
 use request_body::{ConnectionUploads, Http2RequestBody};
 use transcoded_stream::TranscodedStream;
 

@@ -12,7 +12,7 @@ use hyper::body::{Body, Frame, SizeHint};
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use crate::server::incoming::{BodyDeadlines, RequestBodyError};
+use crate::protocol::incoming::{BodyDeadlines, RequestBodyError};
 
 /// After this many abandoned uploads, a connection is shut down gracefully. Otherwise h2 would later close it abruptly, and lose
 /// the responses in flight.

@@ -9,8 +9,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::JoinHandle;
 
 use super::transcoder::{HeadTranscoder, TranscodeStep};
-use crate::http1::release_if_large;
-use crate::memory_budget::MemoryReservation;
+use crate::base::memory_budget::MemoryReservation;
+use crate::protocol::http1::release_if_large;
 use crate::server::large_heads::{LargeHeadQueue, MAX_ORDINARY_HEAD_BYTES};
 
 pub(super) struct TranscodedStream<S, F> {

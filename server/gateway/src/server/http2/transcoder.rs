@@ -9,7 +9,7 @@ use http::StatusCode;
 
 use super::head::HeadEncoder;
 use super::hpack::{BlockBuffer, CompressionError, HpackDecoder};
-use crate::memory_budget::MemoryReservation;
+use crate::base::memory_budget::MemoryReservation;
 
 /// The server's `SETTINGS_MAX_FRAME_SIZE`.
 pub(super) const MAX_PAYLOAD_BYTES: usize = 16 * 1024;

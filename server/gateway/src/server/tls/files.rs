@@ -12,8 +12,8 @@ use rustls::{RootCertStore, ServerConfig};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::client_verifier::ClientVerifier;
-use super::settings::{ClientCaSettings, KeyPairFiles, TlsSettings};
-use crate::tls::{self, FileChangeStamps, TlsError, load_certificates, message_with_path};
+use crate::config::tls::server_settings::{ClientCaSettings, KeyPairFiles, TlsSettings};
+use crate::config::tls::{self, FileChangeStamps, TlsError, load_certificates, message_with_path};
 
 /// The period in which a certificate is valid, in Unix milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,7 +2,5 @@
 
 mod client_verifier;
 mod files;
-mod settings;
 
 pub use files::{CertificateValidity, LoadedServerTls};
-pub use settings::TlsSettings;

@@ -1,35 +1,25 @@
 //! Determines the client's address behind reverse proxies.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, HeaderName};
+use krakend_forwarded::{AddressSyntax, ForwardedClient, IpNet, forwarded_client, is_in_networks};
 
-use crate::settings::IpNetwork;
-
-const FORWARDED_FOR: &str = "x-forwarded-for";
+const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 
 /// Returns the client's IP address. `X-Forwarded-For` is read from right to left, and only as far as trusted proxies wrote it,
 /// because earlier entries can be forged. `Forwarded` is ignored, because a proxy that writes one of the two headers passes the
 /// other on as the client sent it.
-pub fn client_ip(peer: IpAddr, headers: &HeaderMap, trusted: &[IpNetwork]) -> IpAddr {
-    let is_trusted = |address| trusted.iter().any(|network| network.contains(address));
-    let mut client = peer.to_canonical();
-    let lines = headers.get_all(FORWARDED_FOR).iter().rev();
-    let hops = lines.flat_map(|line| line.to_str().unwrap_or_default().rsplit(','));
-    for hop in hops {
-        match parse_hop(hop.trim()) {
-            Some(previous) if is_trusted(client) => client = previous,
-            _ => break,
-        }
+pub fn client_ip(peer: IpAddr, headers: &HeaderMap, trusted: &[IpNet]) -> IpAddr {
+    let peer = peer.to_canonical();
+    let is_trusted = |address| is_in_networks(address, trusted);
+    if !is_trusted(peer) {
+        return peer;
     }
-    client
-}
-
-/// Parses one `X-Forwarded-For` entry. Some proxies append a port.
-fn parse_hop(hop: &str) -> Option<IpAddr> {
-    let with_port = || hop.parse().map(|address: SocketAddr| address.ip());
-    let address = hop.parse().or_else(|_| with_port()).ok()?;
-    Some(address.to_canonical())
+    match forwarded_client(headers, &FORWARDED_FOR, AddressSyntax::WithPort, is_trusted) {
+        ForwardedClient::Found(client) => client,
+        ForwardedClient::Unknown { earliest_proxy } => earliest_proxy.unwrap_or(peer),
+    }
 }
 
 #[cfg(test)]
