@@ -120,6 +120,31 @@ async fn a_wrong_host_a_lost_endpoint_a_lost_validator_and_a_leak_go_back_from_t
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn one_mistyped_host_of_three_fails_the_canary_although_it_fails_no_request() -> Result<()> {
+    let fleet = TestFleet::start(1).await?;
+    let _clients = LoadClients::start(
+        &fleet.pool,
+        &[USERS, ClientBehaviour::KeepAlive("/large/{id}", 20)],
+    );
+    let mistyped = format!("http://127.0.0.1:{}", ports::reserve_many(1)?[0]);
+    let hosts = json!([fleet.backend.url(), mistyped, fleet.backend.url()]);
+    // The second of these endpoints is `no-op`.
+    for (endpoint, url_pattern) in [(0, "/users/{id}"), (2, "/large/{id}")] {
+        let mut document = fleet.document("mistyped");
+        document["endpoints"][endpoint]["backend"][0]["host"] = hosts.clone();
+        let output = fleet
+            .publish(&document, "--canary 1 --verify 5s --wait", 3)
+            .await?;
+        ensure!(
+            output.contains(&format!("backend {url_pattern}")),
+            "{output}"
+        );
+        fleet.wait_for_phase("rolled_back").await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_backend_that_is_slow_for_the_canary_alone_halts_the_rollout_until_somebody_aborts()
 -> Result<()> {
     let fleet = TestFleet::start(1).await?;

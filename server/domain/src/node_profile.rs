@@ -118,10 +118,18 @@ pub enum NodeCapability {
     ManyParameters,
     /// The node sends a request through a document that is not published.
     Trials,
+    /// The embedded gateway supports `krakend-node/balancing`.
+    Balancing,
+    /// The embedded gateway supports `krakend-node/concurrency`.
+    ConcurrencyLimits,
+    /// The embedded gateway supports `qos/circuit-breaker/http`.
+    HttpBreaker,
+    /// The embedded gateway supports `krakend-node/pass-through`.
+    PassThrough,
 }
 
 impl NodeCapability {
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 23] = [
         Self::Syntax4,
         Self::Templates,
         Self::GraphQl,
@@ -141,6 +149,10 @@ impl NodeCapability {
         Self::AccessLogFormats,
         Self::ManyParameters,
         Self::Trials,
+        Self::Balancing,
+        Self::ConcurrencyLimits,
+        Self::HttpBreaker,
+        Self::PassThrough,
     ];
 
     /// The stable name in sessions and in the API.
@@ -165,6 +177,10 @@ impl NodeCapability {
             Self::AccessLogFormats => "access-log-formats",
             Self::ManyParameters => "many-parameters",
             Self::Trials => "trials",
+            Self::Balancing => "balancing",
+            Self::ConcurrencyLimits => "concurrency-limits",
+            Self::HttpBreaker => "http-breaker",
+            Self::PassThrough => "pass-through",
         }
     }
 
@@ -190,6 +206,10 @@ impl NodeCapability {
             Self::AccessLogFormats => "access_log_format",
             Self::ManyParameters => "a path with more than 25 parameters",
             Self::Trials => "a trial of a draft",
+            Self::Balancing => "krakend-node/balancing",
+            Self::ConcurrencyLimits => "krakend-node/concurrency",
+            Self::HttpBreaker => "qos/circuit-breaker/http",
+            Self::PassThrough => "krakend-node/pass-through",
         }
     }
 
@@ -198,19 +218,25 @@ impl NodeCapability {
         matches!(self, Self::ApiKeys | Self::SharedLimits | Self::BasicAuth)
     }
 
-    /// Whether every edition of KrakenD ignores the feature, and so leaves endpoints open or lets
-    /// clients claim an identity.
+    /// Whether every edition of KrakenD ignores the feature, and so leaves endpoints or backends
+    /// unprotected, or lets clients claim an identity.
     pub fn is_ignored_by_krakend(self) -> bool {
         matches!(
             self,
-            Self::ForwardAuth | Self::AuthAlternatives | Self::IpFilter | Self::KeyNames
+            Self::ForwardAuth
+                | Self::AuthAlternatives
+                | Self::IpFilter
+                | Self::KeyNames
+                | Self::ConcurrencyLimits
         )
     }
 
     /// Whether a node of this release has the capability. The variants are in the order of their
     /// releases.
     pub fn is_in_release(self, version: &str) -> bool {
-        !(version.starts_with("0.1.") || (version.starts_with("0.2.") && self > Self::SharedLimits))
+        !(version.starts_with("0.1.")
+            || (version.starts_with("0.2.") && self > Self::SharedLimits)
+            || (version.starts_with("0.3.") && self > Self::Trials))
     }
 
     /// Whether the capability matters only for the embedded gateway. A real KrakenD provides such a feature without the node's

@@ -35,6 +35,7 @@ pub use base::backend_labels::{host_label, url_pattern_label};
 pub use base::cache_budget::cached_bytes;
 pub use base::cores::{run_on_every_core, set_thread_count};
 pub use base::memory_budget::{BufferLimits, buffered_bytes};
+pub use base::open_files::set_max_sockets;
 pub use check::{
     CheckStrictness, ConfigReport, Finding, FindingGroup, FindingSeverity, IgnoredFeature,
     KrakendCheckResult, MAX_DOCUMENT_BYTES, ServingEdition, acceptance_advice, check, check_files,
@@ -42,21 +43,23 @@ pub use check::{
     embedded_only_features, health_route, ignored_features, is_root_key, may_have_wildcards, parse,
     parse_routes,
 };
-pub use config::RouteTable;
 pub use config::tls::TlsError;
 pub use config::tls::server_settings::TlsSettings;
 pub use config::{
     AllowList, BackendConfig, BackendEncoding, CATCH_ALL, ClientIpRules, EndpointConfig,
-    GoDurationError, OutputEncoding, ServiceConfig, parse_duration,
+    GoDurationError, OutputEncoding, ServiceConfig, parse_duration, route_table,
 };
-pub use engine::{ApplyError, EjectedHost, Engine, PathGuard, open_websockets};
-pub use engine::{TokenRevokedError, TokenScreen};
+pub use engine::{
+    ApplyError, Engine, PathGuard, ProxiedEndpoint, ProxiedRoutes, TokenRevokedError, TokenScreen,
+    open_websockets,
+};
 pub use exchange::GatewayBody;
 pub use exchange::headers::{GATEWAY_VERSION, gateway_version, remove_connection_options};
 pub use features::limits::{LimitedClient, LimitedClients, SharedLimiter};
 pub use features::security::ip_filter::in_plugin_section as ip_filter_plugin;
 pub use features::{LOG_TARGET, RevokeError};
 pub use krakend_document::SyntaxVersion;
+pub use krakend_routing::Router;
 pub use monitoring::statistics::{
     BackendStatistics, EndpointStatistics, GatewayStatistics, MAX_SERIES, NO_ROUTE, OTHER,
     RequestRecorder, StatisticsSnapshot, new_sketch,
@@ -69,8 +72,9 @@ pub use server::{
     BindError, CertificateValidity, ConnectionLimits, PortSettings, RequestHandler, Server,
     ShutdownOutcome, accept_error, dual_stack, listen,
 };
-pub use upstream::client::BodyError;
+pub use upstream::admission::{Admission, AdmittedRequest, EndpointAdmission, ShedError};
+pub use upstream::balancer::EjectedHost;
 pub use upstream::client::{
-    ConnectionPool, ConnectionReuse, HttpExchangeError, RequestBody, ResponseBody,
+    BodyError, ConnectionPool, ConnectionReuse, HttpExchangeError, RequestBody, ResponseBody,
 };
 pub use upstream::dns::{StaleName, set_max_stale as set_dns_max_stale, stale_names};

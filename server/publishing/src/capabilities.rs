@@ -30,6 +30,10 @@ pub fn required_capabilities(document: &[u8]) -> BTreeSet<NodeCapability> {
         }
         "modifier/response-headers" => drop(required.insert(NodeCapability::ResponseHeaders)),
         "krakend-node/failover" => drop(required.insert(NodeCapability::Failover)),
+        "krakend-node/balancing" => drop(required.insert(NodeCapability::Balancing)),
+        "krakend-node/concurrency" => drop(required.insert(NodeCapability::ConcurrencyLimits)),
+        "qos/circuit-breaker/http" => drop(required.insert(NodeCapability::HttpBreaker)),
+        "krakend-node/pass-through" => drop(required.insert(NodeCapability::PassThrough)),
         "auth/api-keys" => {
             required.insert(NodeCapability::ApiKeys);
             if has_text(options, "propagate_name") {
@@ -91,6 +95,10 @@ mod tests {
             "websocket": {"enable_direct_communication": true},
             "modifier/response-headers": {},
             "krakend-node/failover": {},
+            "krakend-node/pass-through": {},
+            "krakend-node/balancing": {},
+            "krakend-node/concurrency": {},
+            "qos/circuit-breaker/http": {},
             "auth/api-keys": {"propagate_name": "X-Customer"},
             "auth/basic": {},
             "krakend-node/auth": {},

@@ -270,6 +270,33 @@ fn required_protections_hold_with_their_fixed_options() {
 }
 
 #[test]
+fn a_grant_can_require_a_limit_on_the_calls_to_each_backend() {
+    const NAMESPACE: &str = "krakend-node/concurrency";
+    let team = Team {
+        required: [(NAMESPACE.into(), json!({"max_calls": 20}).to_string())].into(),
+        ..team("orders")
+    };
+    let with_limit = |options: Value| {
+        backend(
+            json!({"host": ["http://orders:8080"], "url_pattern": "/", "extra_config": {NAMESPACE: options}}),
+        )
+    };
+    assert_eq!(
+        messages(
+            &team,
+            &with_limit(json!({"max_calls": 20, "max_queued": 5}))
+        ),
+        ""
+    );
+    for patch in [json!({}), with_limit(json!({"max_calls": 21}))] {
+        assert!(
+            messages(&team, &patch).contains("each backend must have"),
+            "{patch}"
+        );
+    }
+}
+
+#[test]
 fn a_team_cannot_add_an_option_that_undoes_the_fixed_ones() {
     let service = json!({"url": "http://orders:8080/auth"});
     let blocked = json!({"CIDR": ["10.0.0.0/8"]});

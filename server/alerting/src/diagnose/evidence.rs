@@ -43,6 +43,8 @@ pub enum CallFailure {
     Tls,
     Timeout,
     Status(u16),
+    Shed,
+    ConcurrencyLimit,
     Other,
 }
 
@@ -101,6 +103,14 @@ impl CallFailure {
             Self::Tls => ("fails in the TLS handshake", "fail in the TLS handshake"),
             Self::Timeout => ("does not respond in time", "do not respond in time"),
             Self::Status(status) => return format!("responded with {status}"),
+            Self::Shed => (
+                "holds too many requests, so new ones are shed",
+                "hold too many requests, so new ones are shed",
+            ),
+            Self::ConcurrencyLimit => (
+                "is at its concurrency limit",
+                "are at their concurrency limit",
+            ),
             Self::Other => ("fails", "fail"),
         };
         if is_plural { plural } else { singular }.into()

@@ -146,6 +146,7 @@ mod tests {
             method: "GET".to_owned(),
             pattern: (*pattern).to_owned(),
             route: route_of_path(pattern, true),
+            serves_head: false,
         });
         Router::new(
             entries.collect(),

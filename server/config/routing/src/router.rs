@@ -42,6 +42,8 @@ pub struct RouteEntry {
     pub pattern: String,
     /// The path in the trees' syntax, but with a wildcard still written as `*`.
     pub route: String,
+    /// Whether a GET route also takes the requests that have the method HEAD.
+    pub serves_head: bool,
 }
 
 #[derive(Default)]
@@ -119,6 +121,7 @@ impl Router {
             method,
             route: route_of_path(&pattern, true),
             pattern,
+            serves_head: false,
         });
         Self::from_entries(entries.collect())
     }
@@ -194,12 +197,24 @@ impl Router {
 
     /// The index of the route that serves a request. `path` is as the client sent it.
     pub fn index_of(&self, method: &str, path: &str) -> Option<usize> {
+        let method = self.routed_method(method, path);
         let decoded = decode(path)?;
         let routed = self.routed_path(&decoded);
         match self.tree(method).and_then(|tree| tree.find(&routed)) {
             Some((found, _)) => Some(found.value),
             None => Some(self.wildcard(method, path).ok()?.index),
         }
+    }
+
+    /// HEAD goes only to the route that GET would reach, so that it cannot get past that route's checks.
+    fn routed_method<'m>(&self, method: &'m str, path: &str) -> &'m str {
+        if method == "HEAD"
+            && let Some(index) = self.index_of("GET", path)
+            && self.routes[index].serves_head
+        {
+            return "GET";
+        }
+        method
     }
 
     fn routed_path<'p>(&self, decoded: &'p str) -> Cow<'p, str> {
@@ -235,6 +250,7 @@ impl Router {
 
     /// Routes a request. `raw_path` is the path as the client sent it, still percent-encoded.
     pub fn lookup(&self, method: &str, raw_path: &str) -> RouteLookup {
+        let method = self.routed_method(method, raw_path);
         let decoded = decode(raw_path).unwrap_or(Cow::Borrowed(raw_path));
         let path = self.routed_path(&decoded);
         if let Some(tree) = self.tree(method) {

@@ -5,9 +5,11 @@ use std::cell::Cell;
 use std::future::Future;
 use std::io;
 use std::num::NonZeroUsize;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Handle};
 
@@ -15,10 +17,14 @@ use crate::base::event_loop;
 
 /// The maximum number of blocking threads per core. Every running Lua script occupies one.
 pub const MAX_BLOCKING_THREADS: usize = 2_048;
+/// A core that has had no pause for this long has more work than it can do.
+const SATURATION_TIME: Duration = Duration::from_millis(250);
 
 struct CoreRuntime {
     runtime: Handle,
     connections: AtomicUsize,
+    /// When the core last had nothing to do. `None` while it waits.
+    busy_since: Arc<Mutex<Option<Instant>>>,
 }
 
 thread_local!(static CURRENT_CORE: Cell<Option<usize>> = const { Cell::new(None) });
@@ -78,6 +84,14 @@ where
     Ok(())
 }
 
+/// Whether a new connection may have to wait for its core.
+pub fn are_saturated() -> bool {
+    CORES.get().into_iter().flatten().any(|core| {
+        let busy_since = *core.busy_since.lock();
+        busy_since.is_some_and(|since| since.elapsed() >= SATURATION_TIME)
+    })
+}
+
 /// Queues `task` on the thread of every core that has been started.
 pub fn run_on_every_core(task: fn()) {
     for core in CORES.get().into_iter().flatten() {
@@ -103,9 +117,16 @@ impl Drop for ConnectionCountGuard {
 
 fn start_runtimes() -> io::Result<&'static Vec<CoreRuntime>> {
     let cores = (0..count()).map(|core| {
+        let busy_since = Arc::new(Mutex::new(None));
+        let on_wake = busy_since.clone();
+        let on_pause = busy_since.clone();
         let runtime = Builder::new_current_thread()
             .max_blocking_threads(MAX_BLOCKING_THREADS)
-            .on_thread_unpark(event_loop::begin_turn)
+            .on_thread_unpark(move || {
+                event_loop::begin_turn();
+                *on_wake.lock() = event_loop::turn_started();
+            })
+            .on_thread_park(move || *on_pause.lock() = None)
             .enable_all()
             .build()?;
         let handle = runtime.handle().clone();
@@ -118,6 +139,7 @@ fn start_runtimes() -> io::Result<&'static Vec<CoreRuntime>> {
         Ok(CoreRuntime {
             runtime: handle,
             connections: AtomicUsize::new(0),
+            busy_since,
         })
     });
     let cores = cores.collect::<io::Result<Vec<_>>>()?;

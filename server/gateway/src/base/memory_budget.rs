@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
 
+use super::holder::Holder;
 use crate::base::cache_budget::CACHE_BUDGET;
 
 /// Buffers up to this size do not count against the budget, so that ordinary requests do not contend on a shared counter. The
@@ -95,6 +96,7 @@ impl MemoryBudget {
         MemoryReservation {
             budget: self,
             bytes: 0,
+            holder: None,
         }
     }
 }
@@ -104,6 +106,8 @@ impl MemoryBudget {
 pub(crate) struct MemoryReservation {
     budget: &'static MemoryBudget,
     bytes: usize,
+    /// Set by the first counted growth within an admitted request.
+    holder: Option<Arc<Holder>>,
 }
 
 impl Default for MemoryReservation {
@@ -123,7 +127,7 @@ impl MemoryReservation {
     pub fn for_existing(bytes: usize) -> Self {
         let mut reservation = Self::default();
         if bytes > UNCOUNTED_BYTES {
-            reservation.bytes = bytes;
+            reservation.charge_holder(bytes);
             BUDGET.used_bytes.fetch_add(bytes, Relaxed);
         }
         reservation
@@ -179,8 +183,18 @@ impl MemoryReservation {
         let add = |used: usize| used.checked_add(added).filter(|sum| *sum <= max_bytes);
         let updated = self.budget.used_bytes.fetch_update(Relaxed, Relaxed, add);
         updated.map_err(|_| MemoryBudgetError::Exhausted)?;
-        self.bytes = bytes;
+        self.charge_holder(added);
         Ok(())
+    }
+
+    fn charge_holder(&mut self, added: usize) {
+        if self.bytes == 0 {
+            self.holder = Holder::current();
+        }
+        self.bytes += added;
+        for holdings in self.holder.iter().flat_map(|holder| holder.levels()) {
+            holdings.buffered_bytes.fetch_add(added, Relaxed);
+        }
     }
 
     /// Like [`MemoryReservation::attach`], for data that several responses share.
@@ -207,6 +221,9 @@ impl Drop for MemoryReservation {
     fn drop(&mut self) {
         if self.bytes > 0 {
             self.budget.used_bytes.fetch_sub(self.bytes, Relaxed);
+            for holdings in self.holder.iter().flat_map(|holder| holder.levels()) {
+                holdings.buffered_bytes.fetch_sub(self.bytes, Relaxed);
+            }
         }
     }
 }

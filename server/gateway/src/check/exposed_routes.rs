@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 
 use krakend_document::matcher::{RouteTransfer, RouteTransfers};
 use krakend_document::{EndpointKey, NamespaceEffect, RESTRICTING_OPTIONS};
-use krakend_routing::{METHODS, RouteLookup};
+use krakend_routing::{METHODS, RouteLookup, Router};
 use memchr::memmem;
 
 use super::linter::ConfigLinter;
 use super::report::{CheckStrictness, ConfigReport};
 use super::severity_rules::FindingMessage;
 use super::{read_leniently, source};
-use crate::config::RouteTable;
 use crate::config::model::{CATCH_ALL, EndpointConfig, ServiceConfig};
+use crate::config::route_table;
 
 const CODE: &str = "less-protected-route";
 /// A sample value for path parameters that is unlikely to be a literal segment of any route.
@@ -31,7 +31,7 @@ pub fn check_other_methods(linter: &mut ConfigLinter, config: &ServiceConfig, po
     if !config.endpoints.iter().any(EndpointConfig::is_wildcard) {
         return;
     }
-    let table = RouteTable::new(config);
+    let table = route_table(config);
     for (endpoint, pointer) in config.endpoints.iter().zip(pointers) {
         let others = METHODS.into_iter().filter(|it| *it != endpoint.method);
         let exposed = others.filter_map(|method| {
@@ -95,7 +95,7 @@ impl ConfigReport {
 
 /// The endpoints that the router registers. Of two that conflict, it takes the first.
 fn served_endpoints(config: &ServiceConfig) -> BTreeMap<EndpointKey, &EndpointConfig> {
-    let table = RouteTable::new(config);
+    let table = route_table(config);
     let mut served = BTreeMap::new();
     for endpoint in &config.endpoints {
         let routed = table.endpoint_of(&endpoint.method, &sample_path(endpoint));
@@ -110,7 +110,7 @@ fn served_endpoints(config: &ServiceConfig) -> BTreeMap<EndpointKey, &EndpointCo
 /// The wildcard that takes a request with this method for the path of `endpoint`.
 fn wildcard_for<'c>(
     config: &'c ServiceConfig,
-    table: &RouteTable,
+    table: &Router,
     method: &str,
     endpoint: &EndpointConfig,
 ) -> Option<&'c EndpointConfig> {

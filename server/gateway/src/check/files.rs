@@ -8,8 +8,7 @@ use super::coerce::coerce_like_krakend;
 use super::linter::{ConfigLinter, ConfigObject};
 use super::namespaces::is_read_at;
 use super::report::{CheckStrictness, ConfigReport};
-use super::source;
-use super::tls_files;
+use super::{source, tls_files};
 use crate::features::{self, ConfigLevel, DiagnosticSeverity, Diagnostics};
 
 /// Findings about the scripts, key sets, GraphQL queries and certificates that a document names.

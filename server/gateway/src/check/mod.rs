@@ -52,9 +52,10 @@ pub use source::MAX_DOCUMENT_BYTES;
 
 use std::collections::BTreeSet;
 
+use krakend_routing::Router;
 use serde_json::Value;
 
-use crate::config::{RouteTable, ServiceConfig, schema};
+use crate::config::{ServiceConfig, route_table, schema};
 use linter::ConfigLinter;
 use source::ParsedDocument;
 
@@ -104,8 +105,8 @@ pub fn parse(
 
 /// The routes of a document that a real KrakenD serves, even if [`parse`] finds errors in it. `None` if it is not JSON, or has
 /// an unknown syntax version.
-pub fn parse_routes(document: &[u8]) -> Option<RouteTable> {
-    Some(RouteTable::new(&read_leniently(document)?))
+pub fn parse_routes(document: &[u8]) -> Option<Router> {
+    Some(route_table(&read_leniently(document)?))
 }
 
 pub(crate) fn read_leniently(document: &[u8]) -> Option<ServiceConfig> {

@@ -46,7 +46,7 @@ pub struct Finding {
     /// used for mere advice.
     #[serde(skip)]
     pub is_unknown_option: bool,
-    /// Identifies a dropped protection across versions of a document, as [`crate::unprotected`] does. Empty for other findings.
+    /// Identifies a dropped protection across versions of a document, as `unprotected` does. Empty for other findings.
     pub subject: String,
 }
 

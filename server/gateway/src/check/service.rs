@@ -15,7 +15,7 @@ use super::{backend, endpoint, exposed_routes, extra, tls_keys, transport};
 use crate::config::model::{EndpointConfig, RouterOptions, ServiceConfig};
 use crate::config::schema::SERVICE;
 use crate::config::tls::server_settings::TlsSettings;
-use crate::config::{RouteTable, parse_duration};
+use crate::config::{parse_duration, route_table};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(2);
 const DEFAULT_DNS_CACHE_TTL: Duration = Duration::from_secs(30);
@@ -203,7 +203,7 @@ fn check_route_table(linter: &mut ConfigLinter, config: &ServiceConfig) {
     if linter.is_lenient() || linter.findings.has_errors() {
         return;
     }
-    if let Err(endpoint) = RouteTable::new(config).check_complete() {
+    if let Err(endpoint) = route_table(config).check_complete() {
         let message = format!(
             "the embedded gateway cannot tell {endpoint} from another route; change its path"
         );

@@ -22,7 +22,7 @@ pub use model::{
     AllowList, BackendConfig, BackendEncoding, CATCH_ALL, DnsDiscovery, EndpointConfig,
     ExtraConfig, GzipProfile, OutputEncoding, ServiceConfig,
 };
-pub use route_table::RouteTable;
+pub use route_table::route_table;
 pub use suggest::did_you_mean;
 pub use transport_config::{ClientTlsConfig, TransportConfig};
 pub use url_pattern::{UrlPattern, UrlPatternPart, placeholder};

@@ -11,6 +11,8 @@ use super::transport_config::TransportConfig;
 
 pub use krakend_document::CATCH_ALL;
 
+pub const PASS_THROUGH_NAMESPACE: &str = "krakend-node/pass-through";
+
 /// A parsed and validated gateway configuration.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ServiceConfig {
@@ -154,6 +156,12 @@ pub struct EndpointConfig {
 impl EndpointConfig {
     pub fn is_catch_all(&self) -> bool {
         self.endpoint == CATCH_ALL
+    }
+
+    /// Whether the endpoint behaves like its backend, which only one without an encoding can.
+    pub fn passes_through(&self) -> bool {
+        self.output_encoding == OutputEncoding::NoOp
+            && self.extra.get(PASS_THROUGH_NAMESPACE).is_some()
     }
 
     /// Whether the rest of a request's path is appended to its backends' patterns.

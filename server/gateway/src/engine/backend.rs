@@ -8,9 +8,8 @@ use http::{Method, StatusCode, Uri};
 use krakend_routing::{REST_PARAM, escape};
 use tokio::time::timeout_at;
 
+use super::backend_upstream;
 use super::call_recorder::BackendCallRecorder;
-use super::failover::{HostPool, PeakResponseTime, RetryState, TargetList};
-use super::hosts::{BackendHost, BackendHosts};
 use crate::config::{self, AllowList, UrlPattern, UrlPatternPart, placeholder};
 use crate::exchange::headers::HeaderAllowList;
 use crate::exchange::retryable_request::RetryableRequest;
@@ -18,6 +17,9 @@ use crate::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse, find_param}
 use crate::features::BuildContext;
 use crate::features::failing::RejectAllLayer;
 use crate::upstream::client::BackendCallError;
+use crate::upstream::hosts::BackendHost;
+use crate::upstream::retry::{BackendUpstream, RetryState};
+use crate::upstream::targets::TargetList;
 
 /// Chooses a host, and hands the finished request to the backend's own layers.
 pub struct BackendProxy {
@@ -30,10 +32,7 @@ pub struct BackendProxy {
     fixed_path: Option<String>,
     /// Whether the rest of the client's path is appended to the pattern.
     is_wildcard: bool,
-    hosts: BackendHosts,
-    /// The health of the hosts. `None` if the backend has no failover.
-    pool: Option<Arc<HostPool>>,
-    response_time: PeakResponseTime,
+    upstream: BackendUpstream,
     next: NextProxy,
 }
 
@@ -49,9 +48,14 @@ impl BackendProxy {
                 "the backend's method is invalid",
             );
         };
+        // A GET endpoint that passes through also gets HEAD.
+        let forwards_method = backend.forwards_method
+            || context.endpoint.is_some_and(|endpoint| {
+                endpoint.passes_through() && endpoint.method == backend.method
+            });
         let pattern = UrlPattern::compile(&backend.url_pattern);
         Arc::new(BackendProxy {
-            method: Some(method).filter(|_| !backend.forwards_method),
+            method: Some(method).filter(|_| !forwards_method),
             input_headers: HeaderAllowList::for_backend(&backend.input_headers),
             input_query_strings: backend.input_query_strings.clone(),
             fixed_path: fixed_path(&pattern),
@@ -59,9 +63,7 @@ impl BackendProxy {
             is_wildcard: context
                 .endpoint
                 .is_some_and(config::EndpointConfig::is_wildcard),
-            hosts: BackendHosts::new(backend, context.statistics),
-            pool: HostPool::for_backend(backend, context),
-            response_time: PeakResponseTime::default(),
+            upstream: backend_upstream::build(backend, context),
             next,
         })
     }
@@ -85,16 +87,6 @@ impl BackendProxy {
         Ok(())
     }
 
-    async fn call_discovered_host(
-        &self,
-        request: Box<ProxyRequest>,
-    ) -> Result<ProxyResponse, BackendCallError> {
-        let deadline = request.deadline;
-        let host = self.hosts.next(deadline).await;
-        let host = host.inspect_err(|_| self.hosts.trace_missing_hosts(&request))?;
-        self.attempt(&host, request, deadline, None).await
-    }
-
     fn url(
         &self,
         host: &BackendHost,
@@ -107,38 +99,62 @@ impl BackendProxy {
         }
     }
 
+    /// The host of a backend that has no choice to make and no limit to keep, which is the usual case.
+    fn sole_host(&self) -> Option<&BackendHost> {
+        let balancer = &self.upstream.balancer;
+        let hosts = balancer.hosts.listed()?;
+        if self.upstream.pool.is_some()
+            || balancer.factory.limit.is_some()
+            || balancer.targets(hosts).has_replicas()
+        {
+            return None;
+        }
+        hosts.first().map(Arc::as_ref)
+    }
+
+    async fn targets(&self, request: &ProxyRequest) -> Result<Arc<TargetList>, BackendCallError> {
+        let balancer = &self.upstream.balancer;
+        let hosts = balancer.hosts.all(request.deadline).await;
+        if !hosts.as_ref().is_ok_and(|hosts| !hosts.is_empty()) {
+            balancer.hosts.trace_missing_hosts(request.trace.as_deref());
+        }
+        let hosts = hosts?;
+        // Failover must know all addresses before the first attempt. Otherwise each call looks up its own host.
+        if self.upstream.pool.is_some() {
+            balancer.refresh_names(&hosts, request.deadline).await;
+        }
+        Ok(balancer.targets(&hosts).clone())
+    }
+
     /// Tries one host after the other, for as long as a retry is safe and the retry budget allows it.
-    async fn call_with_failover(
+    async fn call_balanced(
         &self,
-        pool: &HostPool,
         request: Box<ProxyRequest>,
     ) -> Result<ProxyResponse, BackendCallError> {
-        let (deadline, is_safe) = (request.deadline, request.method.is_safe());
-        let hosts = self.hosts.all(deadline).await;
-        if !hosts.as_ref().is_ok_and(|it| !it.is_empty()) {
-            self.hosts.trace_missing_hosts(&request);
-        }
-        let hosts = TargetList::resolve(&hosts?, &pool.client, deadline).await;
+        let deadline = request.deadline;
+        let has_safe_method = request.method.is_safe();
+        let targets = self.targets(&request).await?;
         let request = RetryableRequest::new(request);
-        let is_repeatable = is_safe && !request.has_streamed_body();
-        let mut retries =
-            RetryState::new(pool, &hosts, &self.response_time, deadline, is_repeatable);
-        let first = pool.choose(&hosts, &[], self.hosts.advance_cursor());
-        let mut target = first.ok_or(BackendCallError::NoAddress)?;
+        let is_safe = has_safe_method && !request.has_streamed_body();
+        let pool = self.upstream.pool.as_ref();
+        let failure_statuses = pool.map_or(&[][..], |pool| &pool.options.failure_statuses);
+        let mut retries = RetryState::new(&self.upstream, &targets, deadline, is_safe);
+        let mut target = retries.first_target().ok_or(BackendCallError::NoAddress)?;
         loop {
-            let (progress, deadline) = retries.begin_attempt(target);
-            let mut attempt = request.attempt(&progress);
-            attempt.preferred_address = target.ip;
+            let attempt = retries.begin_attempt(target);
+            let mut copy = request.attempt(&attempt.progress);
+            copy.assignment = Some(attempt.assignment);
             let result = self
-                .attempt(target.host, attempt, deadline, Some(&mut retries))
+                .attempt(&target.host, copy, attempt.deadline, Some(&mut retries))
                 .await;
-            let Some(failure) =
-                progress.failure(result.as_ref().err(), &pool.options.failure_statuses)
+            let Some(failure) = attempt
+                .progress
+                .failure(result.as_ref().err(), failure_statuses)
             else {
                 retries.finish(target);
                 return result;
             };
-            match retries.next_host(target, failure, request.has_whole_body()) {
+            match retries.next_target(target, failure, request.has_whole_body()) {
                 Some(next) => target = next,
                 None => return result,
             }
@@ -177,13 +193,10 @@ impl Proxy for BackendProxy {
         if let Err(error) = self.prepare(&mut request) {
             return ready(Err(error)).boxed();
         }
-        if let Some(pool) = &self.pool {
-            return self.call_with_failover(pool, request).boxed();
-        }
         let deadline = request.deadline;
-        match self.hosts.next_static() {
+        match self.sole_host() {
             Some(host) => self.attempt(host, request, deadline, None).boxed(),
-            None => self.call_discovered_host(request).boxed(),
+            None => self.call_balanced(request).boxed(),
         }
     }
 }

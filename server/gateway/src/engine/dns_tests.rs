@@ -154,6 +154,8 @@ impl HeadlessService {
 #[tokio::test]
 async fn requests_follow_the_records_and_outlive_an_outage_and_a_new_version() {
     let mut service = HeadlessService::start("moving.test", &[1, 2, 3], &json!({})).await;
+    // The first request resolves the name.
+    service.shares(1).await;
     assert_eq!(service.shares(60).await, [(1, 20), (2, 20), (3, 20)]);
 
     service.start_pod(4).await;

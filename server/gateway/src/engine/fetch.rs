@@ -18,10 +18,11 @@ use crate::exchange::{GatewayBody, NextProxy, Proxy, ProxyRequest, ProxyResponse
 use crate::features::backend::http::BackendErrorPolicy;
 use crate::features::backend::http_client;
 use crate::features::modifier::martian::{MartianModifier, ReplacementBody};
+use crate::features::pass_through::PassThrough;
 use crate::features::qos::http_cache::ServedByCache;
 use crate::features::websocket::WebSocketOptions;
 use crate::protocol::body_buffer::{ReadBodyError, read_body};
-use crate::protocol::header_values;
+use crate::protocol::{content_coding, header_values};
 use crate::upstream::client::attempt::AttemptStage;
 use crate::upstream::client::{
     BackendBody, BackendCallError, HttpClient, RequestHop, attribute_to_client, exchange_hop,
@@ -47,6 +48,7 @@ pub struct BackendFetcher {
     name: String,
     modifier: Option<Arc<MartianModifier>>,
     is_websocket: bool,
+    pass_through: Option<PassThrough>,
 }
 
 impl BackendFetcher {
@@ -58,7 +60,8 @@ impl BackendFetcher {
         let pattern = UrlPattern::compile(&backend.url_pattern);
         let mut client = client.clone();
         client.resends_body_on_redirect = http_client::sends_body_on_redirect(backend);
-        client.follows_redirects = http_client::follows_redirects(backend);
+        client.follows_redirects =
+            http_client::follows_redirects(backend) && !endpoint.passes_through();
         Arc::new(BackendFetcher {
             client,
             encoding: backend.encoding,
@@ -69,6 +72,7 @@ impl BackendFetcher {
             name: format!("[{} {}]:", backend.method, pattern.to_go_template()),
             modifier: MartianModifier::for_backend(backend),
             is_websocket: WebSocketOptions::for_endpoint(endpoint).is_some(),
+            pass_through: PassThrough::for_endpoint(endpoint),
         })
     }
 
@@ -87,7 +91,7 @@ impl BackendFetcher {
             mut headers,
             mut body,
             progress,
-            preferred_address,
+            assignment,
             ..
         } = *request;
         let is_buffered = self.client.resends_body_on_redirect;
@@ -104,12 +108,18 @@ impl BackendFetcher {
         if self.is_websocket && headers.contains_key(header::SEC_WEBSOCKET_KEY) {
             websocket::request_upgrade(&mut headers);
         }
+        if self.encoding != BackendEncoding::NoOp {
+            content_coding::offer_only_gzip(&mut headers);
+        }
         let set_stage = |stage| progress.iter().for_each(|it| it.set(stage));
         if let Some(progress) = &progress {
             progress.begin_exchange(&method, &body);
         }
         let mut hop = RequestHop {
-            preferred_address,
+            preferred_address: assignment
+                .as_ref()
+                .and_then(|assignment| assignment.target.ip),
+            assignment,
             ..RequestHop::new(method, url, headers)
         };
         let mut response = match exchange_hop(&self.client, &mut hop, body).await {
@@ -136,8 +146,13 @@ impl BackendFetcher {
         if let Some((modifier, sent_request)) = sent_request {
             modifier.modify_response(&mut response, &sent_request);
         }
+        if let Some(options) = &self.pass_through {
+            options.rewrite_locations(response.headers_mut(), &hop.uri);
+            let stream_deadline = tokio::time::Instant::now() + options.stream_timeout;
+            return Ok(stream_response(response, stream_deadline));
+        }
         if self.encoding == BackendEncoding::NoOp {
-            return Ok(pass_through(response, deadline));
+            return Ok(stream_response(response, deadline));
         }
         let decoded = self.decode_response(response, &hop.uri).await;
         if let Err(BackendCallError::Body(_)) = decoded {
@@ -238,7 +253,10 @@ async fn buffer_body(body: BackendBody) -> Result<Bytes, BackendCallError> {
     })
 }
 
-fn pass_through(response: Response<BackendBody>, deadline: tokio::time::Instant) -> ProxyResponse {
+fn stream_response(
+    response: Response<BackendBody>,
+    deadline: tokio::time::Instant,
+) -> ProxyResponse {
     let (mut parts, body) = response.into_parts();
     headers::remove_connection_options(&mut parts.headers);
     headers::remove_hop_by_hop(&mut parts.headers);

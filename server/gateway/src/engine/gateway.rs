@@ -1,47 +1,44 @@
-//! Builds a configuration into a gateway that is ready to serve: the router, the layers in front of it, and the router's own
-//! responses such as redirects and 404.
+//! Builds a configuration into a gateway that is ready to serve: the router, and the layers in front of it.
 
-use std::borrow::Cow;
 use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use futures::FutureExt as _;
-use futures::future::{BoxFuture, ready};
-use http::header::{ALLOW, HeaderValue};
 use http::{Method, Response, StatusCode};
-use krakend_routing::{REST_PARAM, RouteLookup, escape};
+use krakend_routing::{Router, escape};
+use parking_lot::Mutex;
 
-use super::failover::HostPool;
 use super::path_guard::PathGuard;
-use super::redirects::{redirect, trailing_slash_target};
-use super::{ApplyError, EngineState, builtin_routes, pipeline, with_recorder};
+use super::request_router::{
+    RequestRouter, Route, RouteDispatcher, RouteHandler, unhandled_series,
+};
+use super::{ApplyError, EngineState, pipeline, with_recorder};
 use crate::base::json::LazyJson;
-use crate::config::{self, BuiltinHandler, CATCH_ALL, RouteTable, ServiceConfig};
+use crate::config::{self, ServiceConfig, route_table};
 use crate::exchange::encoding::render;
 use crate::exchange::headers::{self, VersionHeaders};
-use crate::exchange::{
-    ClientRequest, GatewayBody, NextResponder, Responder, RouteDestination, gzip,
-};
+use crate::exchange::{ClientRequest, GatewayBody, NextResponder, gzip};
+use crate::features::proxy::ProxyOptions;
 use crate::features::qos::http_cache::SharedCaches;
 use crate::features::{
     self, BuildContext, FormattedAccessLog, GatewayLog, RetainedLayerStates, ServiceAuthentication,
     ServiceTelemetry,
 };
 use crate::monitoring::samples::BackendErrorSource;
-use crate::monitoring::statistics::{EndpointSeries, GatewayStatistics, RequestRecorder};
-use crate::protocol::canonical_path::AmbiguousPathError;
+use crate::monitoring::statistics::{GatewayStatistics, RequestRecorder};
 use crate::protocol::header_values;
+use crate::upstream::balancer::Balancer;
 use crate::upstream::client::HttpClient;
+use crate::upstream::failover::HostPool;
 
 /// A configuration, ready to serve.
 pub struct Gateway {
     pub config: Arc<ServiceConfig>,
-    pub table: Arc<RouteTable>,
+    pub table: Arc<Router>,
     pub log: Arc<GatewayLog>,
     pub meters: ServiceTelemetry,
+    pub balancers: Vec<Arc<Balancer>>,
     /// The HTTP client for this configuration's backends.
     client: HttpClient,
     states: RetainedLayerStates,
@@ -49,39 +46,6 @@ pub struct Gateway {
     /// The entry point for requests: the router, wrapped in the layers that run before routing.
     entry: NextResponder,
     access_log: Option<Arc<FormattedAccessLog>>,
-}
-
-/// Finds the route of a request.
-struct RequestRouter {
-    config: Arc<ServiceConfig>,
-    table: Arc<RouteTable>,
-    path_guard: Option<PathGuard>,
-    statistics: Arc<GatewayStatistics>,
-    draining: Arc<AtomicBool>,
-    dispatcher: Arc<RouteDispatcher>,
-    /// The dispatcher wrapped in the service-level layers, if any are configured. Redirects and the health path bypass them.
-    service_layers: Option<NextResponder>,
-}
-
-/// Passes a routed request to its handler, or responds with 404 or 405.
-struct RouteDispatcher {
-    /// The routes, with the same indexes as in the [`RouteTable`].
-    routes: Vec<Route>,
-    version: VersionHeaders,
-    /// The custom response bodies for 404 and 405 (`error_body`).
-    not_found: Option<LazyJson>,
-    wrong_method: Option<LazyJson>,
-}
-
-struct Route {
-    handler: RouteHandler,
-    /// The route's statistics. `None` for the catch-all, which has a series for each method.
-    series: Option<Arc<EndpointSeries>>,
-}
-
-enum RouteHandler {
-    Endpoint(NextResponder),
-    Builtin(BuiltinHandler),
 }
 
 impl Gateway {
@@ -95,7 +59,7 @@ impl Gateway {
             return Err(ApplyError::Unsupported(config.unsupported.clone()));
         }
         let (before_endpoints, after_endpoints) = config::builtin_routes(&config);
-        let table = Arc::new(RouteTable::new(&config));
+        let table = Arc::new(route_table(&config));
         table.check_complete().map_err(ApplyError::RouteCollision)?;
         let statistics = &engine.statistics;
         let (log, meters) = if engine.is_silent {
@@ -120,7 +84,10 @@ impl Gateway {
         let caches = SharedCaches::for_config(&config, &states);
         let auth = ServiceAuthentication::new(&config);
         let auth = auth.map_err(|error| ApplyError::Service(error.to_string()))?;
+        let balancers = Mutex::default();
         let context = BuildContext {
+            balancers: &balancers,
+            host_records: &engine.host_records,
             auth: &auth,
             access: &engine.access,
             limiter: &engine.limiter,
@@ -147,6 +114,11 @@ impl Gateway {
                 ),
                 series: (!endpoint.is_catch_all())
                     .then(|| statistics.endpoint(&endpoint.endpoint, &endpoint.method)),
+                admission: Some(
+                    engine
+                        .admission
+                        .for_endpoint(endpoint, ProxyOptions::for_endpoint(endpoint).is_sequential),
+                ),
             })
         });
         let builtin = before_endpoints
@@ -156,6 +128,7 @@ impl Gateway {
                 Ok(Route {
                     handler: RouteHandler::Builtin(builtin.handler),
                     series: Some(statistics.endpoint(&builtin.path, builtin.method)),
+                    admission: None,
                 })
             });
         let router = &config.router;
@@ -198,6 +171,7 @@ impl Gateway {
             access_log: FormattedAccessLog::for_service(&context),
             client,
             states: states.finish(),
+            balancers: balancers.into_inner(),
             statistics: statistics.clone(),
             config,
             table,
@@ -268,197 +242,4 @@ impl Gateway {
 fn backend_hosts(config: &ServiceConfig) -> HashSet<&String> {
     let backends = config.endpoints.iter().flat_map(|it| &it.backends);
     backends.flat_map(|it| &it.hosts).collect()
-}
-
-/// The statistics series for a request that no endpoint has handled.
-fn unhandled_series(
-    table: &RouteTable,
-    statistics: &GatewayStatistics,
-    method: &Method,
-    path: &str,
-) -> Arc<EndpointSeries> {
-    let method = method.as_str();
-    match table.counted_endpoint(method, path) {
-        Some(endpoint) => statistics.endpoint(endpoint, method),
-        None => statistics.endpoint(&statistics.unrouted_label(method, path), method),
-    }
-}
-
-impl Responder for RequestRouter {
-    fn respond(&self, request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
-        self.route(request).boxed()
-    }
-}
-
-impl RequestRouter {
-    async fn route(&self, mut request: Box<ClientRequest>) -> Response<GatewayBody> {
-        let started = Instant::now();
-        if let Some(guard) = &self.path_guard
-            && let Err(error) = guard.normalize(&self.table, &mut request.parts)
-        {
-            return self.reject_path(&request, error, started);
-        }
-        let method = &request.parts.method;
-        let raw_path = request.parts.uri.path();
-        let found = match self.table.lookup(method.as_str(), raw_path) {
-            RouteLookup::Found(index, params) => Ok((index, params, None)),
-            RouteLookup::Wildcard(it) => Ok((it.index, it.params, Some(it.rest))),
-            other => Err(other),
-        };
-        let (index, params, rest) = match found {
-            Ok(found) => found,
-            Err(other) => {
-                return Box::pin(self.respond_without_route(request, other, started)).await;
-            }
-        };
-        let Some(route) = self.dispatcher.routes.get(index) else {
-            return render::empty(StatusCode::NOT_FOUND);
-        };
-        if let RouteHandler::Builtin(BuiltinHandler::Health) = route.handler {
-            return builtin_routes::health(self.draining.load(Ordering::Relaxed));
-        }
-        let series = match &route.series {
-            Some(series) => series.clone(),
-            None => self.statistics.endpoint(CATCH_ALL, method.as_str()),
-        };
-        let mut recorder = RequestRecorder::new(series, started, request.trace.clone());
-        recorder.set_timeout(self.config.write_timeout);
-        let checked = params
-            .iter()
-            .filter(|_| self.config.router.checks_parameters);
-        if let Some(message) = checked
-            .filter_map(|(_, value)| parameter_error(value))
-            .next()
-        {
-            return with_recorder(
-                render::rejection(StatusCode::BAD_REQUEST, message),
-                recorder,
-            );
-        }
-        request.params = params;
-        request
-            .params
-            .extend(rest.map(|it| (REST_PARAM.to_owned(), it)));
-        request.destination = RouteDestination::Route(index);
-        with_recorder(self.dispatch(request).await, recorder)
-    }
-
-    fn reject_path(
-        &self,
-        request: &ClientRequest,
-        error: AmbiguousPathError,
-        started: Instant,
-    ) -> Response<GatewayBody> {
-        let head = &request.parts;
-        let series = unhandled_series(&self.table, &self.statistics, &head.method, head.uri.path());
-        let recorder = RequestRecorder::new(series, started, request.trace.clone());
-        with_recorder(path_rejection(error), recorder)
-    }
-
-    async fn respond_without_route(
-        &self,
-        mut request: Box<ClientRequest>,
-        lookup: RouteLookup,
-        started: Instant,
-    ) -> Response<GatewayBody> {
-        let (method, raw_path) = (&request.parts.method, request.parts.uri.path());
-        let series = unhandled_series(&self.table, &self.statistics, method, raw_path);
-        let (query, trace) = (request.parts.uri.query(), request.trace.clone());
-        let response = match lookup {
-            RouteLookup::TrailingSlash => {
-                let path = escape::decode(raw_path).unwrap_or(Cow::Borrowed(raw_path));
-                let path = trailing_slash_target(&path, &request.parts.headers);
-                redirect(method, &path, query)
-            }
-            RouteLookup::CorrectedPath(path) => redirect(method, &path, query),
-            RouteLookup::MethodNotAllowed(methods) => {
-                request.destination = RouteDestination::MethodNotAllowed;
-                let mut response = self.dispatch(request).await;
-                // Set `Allow` even if a service-level layer produced the response.
-                if let Ok(allowed) = HeaderValue::from_str(&methods.join(", ")) {
-                    response.headers_mut().insert(ALLOW, allowed);
-                }
-                response
-            }
-            RouteLookup::DotSegment => path_rejection(AmbiguousPathError::DotSegment),
-            RouteLookup::Found(..) | RouteLookup::Wildcard(_) | RouteLookup::NotFound => {
-                self.dispatch(request).await
-            }
-        };
-        with_recorder(response, RequestRecorder::new(series, started, trace))
-    }
-
-    fn dispatch(&self, request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
-        match &self.service_layers {
-            Some(service_layers) => service_layers.respond(request),
-            None => self.dispatcher.respond(request),
-        }
-    }
-}
-
-impl Responder for RouteDispatcher {
-    fn respond(&self, request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
-        let response = match &request.destination {
-            RouteDestination::Route(index) => match self.routes.get(*index).map(|it| &it.handler) {
-                Some(RouteHandler::Endpoint(endpoint)) => return endpoint.respond(request),
-                Some(RouteHandler::Builtin(builtin)) => {
-                    return builtin.respond(request, &self.version).boxed();
-                }
-                None => render::empty(StatusCode::NOT_FOUND),
-            },
-            RouteDestination::MethodNotAllowed => self.reject(
-                StatusCode::METHOD_NOT_ALLOWED,
-                "405 method not allowed",
-                self.wrong_method.as_ref(),
-            ),
-            RouteDestination::NotFound => self.reject(
-                StatusCode::NOT_FOUND,
-                "404 page not found",
-                self.not_found.as_ref(),
-            ),
-        };
-        ready(response).boxed()
-    }
-}
-
-impl RouteDispatcher {
-    fn reject(
-        &self,
-        status: StatusCode,
-        text: &'static str,
-        body: Option<&LazyJson>,
-    ) -> Response<GatewayBody> {
-        let mut response = match body {
-            Some(body) => render::json(status, body),
-            None => render::text(status, text),
-        };
-        headers::add_krakend_headers(response.headers_mut(), &self.version, false);
-        response
-    }
-}
-
-fn path_rejection(error: AmbiguousPathError) -> Response<GatewayBody> {
-    render::rejection(StatusCode::BAD_REQUEST, format!("error: {error}"))
-}
-
-/// Returns KrakenD's error message if a parameter must not be put into a backend's path: it is encoded twice, starts a query or
-/// fragment, or is a dot segment.
-fn parameter_error(value: &str) -> Option<String> {
-    let encoded = || Some("error: encoded url params".to_owned());
-    if value.contains(['?', '#']) || value == "." || value == ".." {
-        return encoded();
-    }
-    match escape::decode(value) {
-        Some(decoded) if decoded == value => None,
-        Some(_) => encoded(),
-        None => {
-            let is_escape = |index: &usize| escape::decode(value.get(*index..index + 3)?).map(drop);
-            let mut percent_signs = value.match_indices('%').map(|(index, _)| index);
-            let invalid = percent_signs
-                .find(|index| is_escape(index).is_none())
-                .unwrap_or_default();
-            let invalid: String = value[invalid..].chars().take(3).collect();
-            Some(format!("error: invalid URL escape {invalid:?}"))
-        }
-    }
 }

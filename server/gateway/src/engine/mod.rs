@@ -1,18 +1,18 @@
 //! The engine handles requests with the routes of the current configuration, which can be swapped atomically.
 
 mod backend;
+mod backend_upstream;
 mod builtin_routes;
 mod call_recorder;
-mod discovery;
-mod failover;
 mod fetch;
 mod gateway;
-mod hosts;
 mod manipulate;
 mod path_guard;
 mod pipeline;
+mod proxied_routes;
 mod redirects;
 mod request_handler;
+mod request_router;
 mod responder;
 mod telemetry_listeners;
 mod token_screen;
@@ -23,8 +23,8 @@ mod dns_tests;
 #[cfg(test)]
 mod tests;
 
-pub use failover::EjectedHost;
 pub use path_guard::PathGuard;
+pub use proxied_routes::{ProxiedEndpoint, ProxiedRoutes};
 pub use token_screen::{TokenRevokedError, TokenScreen};
 pub use websocket::open_websockets;
 
@@ -49,7 +49,10 @@ use crate::features::{RemoteKeySets, RevocationStore, RevokeError};
 use crate::monitoring::samples::{BackendErrorSource, RejectionReason};
 use crate::monitoring::statistics::{GatewayStatistics, NO_ROUTE, RequestRecorder};
 use crate::protocol::incoming::IncomingBody;
+use crate::upstream::admission::Admission;
+use crate::upstream::balancer::EjectedHost;
 use crate::upstream::client::ClientBody;
+use crate::upstream::host_record::HostRecords;
 use gateway::Gateway;
 
 /// The reason why a configuration was not applied. The engine keeps serving the previous one.
@@ -86,6 +89,8 @@ struct EngineState {
     revocations: RevocationStore,
     access: Arc<AccessStore>,
     limiter: Arc<SharedLimiter>,
+    admission: Arc<Admission>,
+    host_records: Arc<HostRecords>,
     gateway: RwLock<Option<Arc<Gateway>>>,
     draining: Arc<AtomicBool>,
     telemetry_listeners: TelemetryListeners,
@@ -122,6 +127,8 @@ impl Engine {
             revocations: RevocationStore::default(),
             access,
             limiter: Arc::default(),
+            admission: Arc::default(),
+            host_records: Arc::default(),
             gateway: RwLock::new(None),
             draining: Arc::default(),
             telemetry_listeners: TelemetryListeners::default(),
@@ -201,14 +208,26 @@ impl Engine {
         self.gateway().map(|gateway| gateway.config.clone())
     }
 
-    /// The backend hosts that get no requests because they fail, sorted.
+    /// The backend hosts that are passed over because they fail, sorted.
     pub fn ejected_hosts(&self) -> Vec<EjectedHost> {
-        let gateway = self.gateway();
-        let pools = gateway.iter().flat_map(|it| it.host_pools());
-        let mut hosts: Vec<_> = pools.flat_map(|it| it.ejected_hosts()).collect();
-        hosts.sort_by(|a, b| (&a.host, a.since).cmp(&(&b.host, b.since)));
+        let Some(gateway) = self.gateway() else {
+            return Vec::new();
+        };
+        let mut hosts = Vec::from_iter(gateway.host_pools().flat_map(|pool| pool.ejected_hosts()));
+        hosts.extend(
+            gateway
+                .balancers
+                .iter()
+                .flat_map(|balancer| balancer.avoided_hosts()),
+        );
+        hosts.sort_by(|a, b| a.host.cmp(&b.host));
         hosts.dedup_by(|a, b| a.host == b.host);
         hosts
+    }
+
+    /// Counts what the requests of each backend hold. A front proxy on the same port must use it too.
+    pub fn admission(&self) -> &Arc<Admission> {
+        &self.state.admission
     }
 
     /// Persists revocations in a file that only this engine uses, so that later configurations and processes know them. Call it

@@ -8,9 +8,10 @@ use std::borrow::Cow;
 
 use http::Uri;
 use http::request::Parts;
+use krakend_routing::Router;
 
 use crate::check::read_leniently;
-use crate::config::{EndpointConfig, ExtraConfig, RouteTable, ServiceConfig};
+use crate::config::{EndpointConfig, ExtraConfig, ServiceConfig};
 use crate::features::reads_path;
 use crate::protocol::canonical_path::{AmbiguousPathError, ExtraSlashes, canonical_path};
 
@@ -71,11 +72,7 @@ impl PathGuard {
     ///
     /// # Errors
     /// The request must get 400.
-    pub fn normalize(
-        &self,
-        routes: &RouteTable,
-        head: &mut Parts,
-    ) -> Result<(), AmbiguousPathError> {
+    pub fn normalize(&self, routes: &Router, head: &mut Parts) -> Result<(), AmbiguousPathError> {
         let path = head.uri.path();
         let canonical = canonical_path(path, self.extra_slashes);
         let breaks_query = |path: &str| path.contains('&') || path.contains("%20");

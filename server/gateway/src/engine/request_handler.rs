@@ -10,6 +10,7 @@ use crate::exchange::GatewayBody;
 use crate::monitoring::statistics::GatewayStatistics;
 use crate::protocol::incoming::IncomingBody;
 use crate::server::RequestHandler;
+use crate::upstream::admission::Admission;
 
 impl RequestHandler for Engine {
     type Body = GatewayBody;
@@ -24,6 +25,10 @@ impl RequestHandler for Engine {
 
     fn statistics(&self) -> &Arc<GatewayStatistics> {
         Engine::statistics(self)
+    }
+
+    fn admission(&self) -> Option<&Arc<Admission>> {
+        Some(Engine::admission(self))
     }
 
     fn is_draining(&self) -> bool {

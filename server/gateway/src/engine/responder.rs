@@ -108,7 +108,7 @@ impl EndpointResponder {
             query,
             body: self.monitor_upload(client_request.body, client_request.trace.as_deref()),
             url: None,
-            preferred_address: None,
+            assignment: None,
             deadline: tokio::time::Instant::now() + self.timeout,
             progress: None,
             trace: client_request.trace,

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use krakend_document::matcher::RouteTransfers;
-use krakend_routing::RouteLookup;
+use krakend_routing::{RouteLookup, Router};
 use serde_json::json;
 
 use super::manipulate::ResponseManipulation;
 use crate::base::json::LazyJson;
 use crate::check::{CheckStrictness, parse};
-use crate::config::{RouteTable, ServiceConfig};
+use crate::config::{ServiceConfig, route_table};
 
 fn config(endpoints: &str) -> ServiceConfig {
     let text = format!("{{\"version\": 3, \"host\": [\"h:80\"], \"endpoints\": [{endpoints}]}}");
@@ -89,7 +89,7 @@ fn the_matcher_finds_every_transfer_of_the_router() {
                 .push(json!({"endpoint": route, "backend": [{"url_pattern": "/"}]}).to_string());
         }
         let config = config(&endpoints.join(","));
-        let table = RouteTable::new(&config);
+        let table = route_table(&config);
         let routed = Vec::from_iter(paths.iter().map(|path| match table.lookup("GET", path) {
             RouteLookup::Found(index, _) => Some(config.endpoints[index].endpoint.clone()),
             RouteLookup::Wildcard(found) => Some(config.endpoints[found.index].endpoint.clone()),
@@ -115,12 +115,12 @@ fn the_matcher_finds_every_transfer_of_the_router() {
     }
 }
 
-fn table() -> RouteTable {
+fn table() -> Router {
     let backend = r#""backend": [{"url_pattern": "/"}]"#;
     let endpoint = |method: &str, path: &str| {
         format!(r#"{{"endpoint": "{path}", "method": "{method}", {backend}}}"#)
     };
-    RouteTable::new(&config(
+    route_table(&config(
         &[
             endpoint("GET", "/users/{id}"),
             endpoint("GET", "/users/me"),

@@ -10,11 +10,11 @@ use std::sync::Arc;
 use http::header::{AUTHORIZATION, COOKIE};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName};
+use krakend_routing::Router;
 
 use crate::access::unverified_token::is_any_revoked;
 use crate::access::{AccessStore, Credentials, RevocationWatch};
 use crate::check::read_leniently;
-use crate::config::RouteTable;
 use crate::features::lowercased;
 use crate::protocol::header_values;
 
@@ -83,7 +83,7 @@ impl TokenScreen {
     pub fn check(
         &self,
         store: &Arc<AccessStore>,
-        routes: Option<&RouteTable>,
+        routes: Option<&Router>,
         head: &Parts,
     ) -> Result<Option<Box<RevocationWatch>>, TokenRevokedError> {
         let mut headers = self.all.iter().map(|it| &it.header);

@@ -15,6 +15,7 @@ use crate::access::RevocationWatch;
 use crate::base::memory_budget;
 use crate::monitoring::statistics::RequestRecorder;
 use crate::protocol::upgrade::UpgradedConnection;
+use crate::upstream::admission::AdmittedRequest;
 use crate::upstream::client::{BackendBody, BodyError};
 
 /// The body of the engine's responses. It is boxed, because every layer moves it.
@@ -27,6 +28,7 @@ struct BodyState {
     recorder: Option<RequestRecorder>,
     is_counted: bool,
     revocation: Option<Box<RevocationWatch>>,
+    admitted: Option<AdmittedRequest>,
 }
 
 #[derive(Debug)]
@@ -48,6 +50,7 @@ impl GatewayBody {
             recorder: None,
             is_counted: false,
             revocation: None,
+            admitted: None,
         }))
     }
 
@@ -105,6 +108,11 @@ impl GatewayBody {
     /// Cuts the body off when the request's credentials are revoked.
     pub(crate) fn set_revocation(&mut self, watch: Option<Box<RevocationWatch>>) {
         self.0.revocation = watch;
+    }
+
+    /// Counts the request for its endpoint until this body is dropped.
+    pub(crate) fn set_admitted(&mut self, admitted: AdmittedRequest) {
+        self.0.admitted = Some(admitted);
     }
 
     /// Attaches a recorder, which counts the request once this body has been sent.

@@ -29,7 +29,7 @@ use crate::access::Credentials;
 use crate::base::json::LazyJson;
 use crate::monitoring::samples::RequestTrace;
 use crate::upstream::client::attempt::AttemptProgress;
-use crate::upstream::client::{BackendCallError, ClientBody};
+use crate::upstream::client::{BackendCallError, ClientBody, HostAssignment};
 
 pub fn find_param<'p>(params: &'p [(String, String)], name: &str) -> Option<&'p str> {
     let found = params.iter().find(|(param, _)| param == name);
@@ -99,11 +99,11 @@ pub struct ProxyRequest {
     pub body: ClientBody,
     /// The URL of the backend request, set once a host has been chosen.
     pub url: Option<Uri>,
-    /// The address of the URL's host that failover has chosen.
-    pub preferred_address: Option<IpAddr>,
+    /// `None` if the backend has only one address, and no limit or failover.
+    pub assignment: Option<HostAssignment>,
     /// The time at which the request times out.
     pub deadline: Instant,
-    /// Tracks how far the backend call has got. Set only if the backend uses failover, or for an upload behind a circuit breaker.
+    /// Tracks how far the backend call has got. Set only if another host may be tried, or behind a circuit breaker.
     pub progress: Option<AttemptProgress>,
     /// The trace of the client's request, which collects failed and slow calls.
     pub trace: Option<Arc<RequestTrace>>,
@@ -124,7 +124,7 @@ impl ProxyRequest {
             headers: self.headers.clone(),
             body: self.body.copy(),
             url: self.url.clone(),
-            preferred_address: self.preferred_address,
+            assignment: self.assignment.clone(),
             deadline: self.deadline,
             progress: self.progress.clone(),
             trace: self.trace.clone(),

@@ -93,7 +93,7 @@ impl Workers {
         text: Bytes,
         work: impl Fn(&Bytes) -> T + Send + 'static,
     ) -> Result<T, MemoryBudgetError> {
-        if text.len() <= UNCOUNTED_BYTES {
+        if text.len() <= MAX_INLINE_TRANSFORM_BYTES {
             let trigger = InterruptTrigger::Deadline(Instant::now() + MAX_INLINE_TIME);
             if let Some(result) = interrupt::run(trigger, || work(&text)) {
                 return Ok(result);

@@ -5,7 +5,9 @@
 
 pub mod auth;
 pub mod backend;
+pub mod balancing;
 mod build_error;
+pub mod concurrency;
 mod diagnostics;
 pub mod failing;
 pub mod failover;
@@ -14,6 +16,7 @@ pub mod limits;
 pub mod modifier;
 mod option_reader;
 mod order;
+pub mod pass_through;
 pub mod proxy;
 pub mod qos;
 mod retained;
@@ -37,6 +40,7 @@ use option_reader::OptionReader;
 pub use option_reader::lowercased;
 pub use order::{BACKEND, ENTRY, PIPE, SERVICE};
 use order::{ENDPOINT, ENDPOINT_CHECKS, SERVICE_IN_ENDPOINT};
+use parking_lot::Mutex;
 pub use retained::RetainedLayerStates;
 pub use telemetry::access_format::FormattedAccessLog;
 pub use telemetry::access_log::{AccessLogErrors, SkipAccessLog};
@@ -57,7 +61,9 @@ use crate::config::{BackendConfig, EndpointConfig, ServiceConfig};
 use crate::exchange::NextResponder;
 use crate::features::limits::SharedLimiter;
 use crate::monitoring::statistics::GatewayStatistics;
+use crate::upstream::balancer::Balancer;
 use crate::upstream::client::HttpClient;
+use crate::upstream::host_record::HostRecords;
 
 /// The service, endpoint and backend that a layer is being built for, and the shared resources that it may use.
 #[derive(Clone, Copy)]
@@ -66,6 +72,9 @@ pub struct BuildContext<'p> {
     pub endpoint: Option<&'p EndpointConfig>,
     pub backend: Option<&'p BackendConfig>,
     pub client: &'p HttpClient,
+    pub host_records: &'p Arc<HostRecords>,
+    /// Collects the balancers of all backends.
+    pub balancers: &'p Mutex<Vec<Arc<Balancer>>>,
     pub statistics: &'p Arc<GatewayStatistics>,
     pub key_sets: &'p RemoteKeySets,
     pub revocations: &'p RevocationStore,
@@ -101,6 +110,22 @@ impl BuildContext<'_> {
         };
         PrefixedLog::new(self.log, format!("{prefix}[{layer}]"))
     }
+}
+
+/// The service's options for a namespace, each of which the backend may override. `None` if neither has the namespace.
+fn merged_options(
+    namespace: &str,
+    service: &ServiceConfig,
+    backend: &BackendConfig,
+) -> Option<Value> {
+    let levels = [service.extra.get(namespace), backend.extra.get(namespace)];
+    let mut levels = levels
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_object)
+        .peekable();
+    levels.peek()?;
+    Some(Value::Object(levels.flat_map(Clone::clone).collect()))
 }
 
 /// The prefix of an endpoint's log lines. KrakenD 3.0 includes the method.

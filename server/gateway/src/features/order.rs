@@ -4,8 +4,8 @@ use serde_json::Value;
 
 use super::qos::ratelimit::{shared, tiered};
 use super::{
-    BuildContext, LayerBuildError, LayerFeature, WrapFn, auth, backend, failover, modifier, proxy,
-    qos, security, telemetry, validation, websocket,
+    BuildContext, LayerBuildError, LayerFeature, WrapFn, auth, backend, balancing, concurrency,
+    failover, modifier, pass_through, proxy, qos, security, telemetry, validation, websocket,
 };
 use crate::exchange::{NextProxy, NextResponder};
 
@@ -36,6 +36,11 @@ pub static ENTRY: &[LayerFeature<WrapFn<NextResponder>>] = &[
     LayerFeature {
         namespace: failover::NAMESPACE,
         check: failover::check,
+        wrap: no_layer,
+    },
+    LayerFeature {
+        namespace: balancing::NAMESPACE,
+        check: balancing::check,
         wrap: no_layer,
     },
     LayerFeature {
@@ -118,6 +123,11 @@ pub static SERVICE: &[LayerFeature<WrapFn<NextResponder>>] = &[
 
 /// The inner layers around an endpoint, innermost first.
 pub static ENDPOINT: &[LayerFeature<WrapFn<NextResponder>>] = &[
+    LayerFeature {
+        namespace: pass_through::NAMESPACE,
+        check: pass_through::check,
+        wrap: no_layer,
+    },
     LayerFeature {
         namespace: websocket::NAMESPACE,
         check: websocket::check,
@@ -251,6 +261,16 @@ pub static BACKEND: &[LayerFeature<WrapFn<NextProxy>>] = &[
         wrap: no_layer,
     },
     LayerFeature {
+        namespace: balancing::NAMESPACE,
+        check: balancing::check,
+        wrap: no_layer,
+    },
+    LayerFeature {
+        namespace: concurrency::NAMESPACE,
+        check: concurrency::check,
+        wrap: no_layer,
+    },
+    LayerFeature {
         namespace: "backend/http",
         check: backend::http::check,
         wrap: no_layer,
@@ -299,6 +319,11 @@ pub static BACKEND: &[LayerFeature<WrapFn<NextProxy>>] = &[
         namespace: "qos/circuit-breaker",
         check: qos::circuit_breaker::check,
         wrap: qos::circuit_breaker::wrap,
+    },
+    LayerFeature {
+        namespace: "qos/circuit-breaker/http",
+        check: qos::circuit_breaker::check_http,
+        wrap: qos::circuit_breaker::wrap_http,
     },
     LayerFeature {
         namespace: backend::graphql::NAMESPACE,

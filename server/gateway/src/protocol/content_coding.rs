@@ -5,7 +5,7 @@
 
 use http::header::{self, HeaderMap, HeaderValue};
 
-use crate::protocol::header_values::has_token;
+use crate::protocol::header_values::{self, has_token};
 
 const DIGEST_HEADERS: [&str; 4] = ["content-digest", "repr-digest", "digest", "content-md5"];
 
@@ -46,5 +46,25 @@ fn weaken_etag(headers: &mut HeaderMap) {
         && let Ok(weak) = HeaderValue::from_bytes(&[b"W/", etag.as_bytes()].concat())
     {
         *etag = weak;
+    }
+}
+
+/// Removes the codings that the gateway cannot decode from a forwarded `Accept-Encoding`.
+pub fn offer_only_gzip(headers: &mut HeaderMap) {
+    let is_decodable = |item: &[u8]| {
+        let coding = item
+            .split(|byte| *byte == b';')
+            .next()
+            .unwrap_or_default()
+            .trim_ascii();
+        coding.is_empty()
+            || coding.eq_ignore_ascii_case(b"gzip")
+            || coding.eq_ignore_ascii_case(b"identity")
+    };
+    let name = http::header::ACCEPT_ENCODING;
+    if header_values::contains(headers, &name)
+        && !header_values::items(headers, &name, b',').all(is_decodable)
+    {
+        headers.insert(name, http::HeaderValue::from_static("gzip"));
     }
 }

@@ -144,3 +144,7 @@ impl BodyDeadlines {
         self.stall_deadline = None;
     }
 }
+
+/// Marks the first request of an HTTP/1 connection.
+#[derive(Clone, Copy, Debug)]
+pub struct NewConnection;

@@ -14,6 +14,8 @@ use crate::protocol::incoming::{BodyDeadlines, IncomingBody, RequestBodyError};
 const CONTINUE_RESPONSE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
 /// The maximum number of bytes that are read ahead before they are needed. Further data waits in the socket.
 const MAX_READ_AHEAD_BYTES: usize = 64 * 1024;
+/// The maximum size of one read of a body. An upload holds this much while its backend does not read.
+const MAX_CHUNK_BYTES: usize = 32 * 1024;
 /// The maximum size of an unread body that is discarded so that the connection can be reused, as in Go.
 const MAX_DISCARDED_BYTES: u64 = 256 * 1024;
 
@@ -22,6 +24,8 @@ pub(super) struct RequestBodyReader {
     /// `None` once the handler has been sent the whole body, or an error.
     sender: Option<BodySender>,
     expects_continue: bool,
+    /// Whether the handler has been sent a part of the body.
+    has_begun: bool,
     deadlines: BodyDeadlines,
 }
 
@@ -35,6 +39,7 @@ impl RequestBodyReader {
             decoder: head.body_decoder,
             sender: None,
             expects_continue: head.expects_continue,
+            has_begun: false,
             deadlines,
         };
         if reader.decoder.is_done() {
@@ -54,7 +59,11 @@ impl RequestBodyReader {
     ) -> Poll<io::Result<()>> {
         match &self.sender {
             Some(sender) if sender.wants_data(cx) && !sender.is_receiver_dropped() => {}
-            _ => return poll_read_ahead(session, cx),
+            // The backend is slower than the client, so more data would only pile up.
+            Some(_) if self.has_begun => {
+                return poll_read_ahead(session, http1::HEAD_BUFFER_BYTES, cx);
+            }
+            _ => return poll_read_ahead(session, MAX_READ_AHEAD_BYTES, cx),
         }
         if std::mem::take(&mut self.expects_continue) && !session.is_read_closed {
             session
@@ -78,6 +87,7 @@ impl RequestBodyReader {
         match chunk {
             Ok(Some(chunk)) => {
                 sender.send(chunk);
+                self.has_begun = true;
                 if self.decoder.is_done() {
                     sender.end(Ok(()));
                     self.sender = None;
@@ -114,7 +124,7 @@ impl RequestBodyReader {
             let filled = ready!(http1::poll_fill(
                 stream,
                 buffer,
-                self.decoder.read_size(),
+                self.decoder.read_size().min(MAX_CHUNK_BYTES),
                 cx
             ));
             // A connection reset is treated like a close: both end the request.
@@ -163,9 +173,10 @@ impl RequestBodyReader {
 /// Reads ahead to detect that the client has closed its sending side. Becomes ready only when that happens, and only once.
 fn poll_read_ahead<S: AsyncRead + Unpin>(
     session: &mut Http1Session<S>,
+    max_bytes: usize,
     cx: &mut Context<'_>,
 ) -> Poll<io::Result<()>> {
-    while !session.is_read_closed && session.read_buffer.len() < MAX_READ_AHEAD_BYTES {
+    while !session.is_read_closed && session.read_buffer.len() < max_bytes {
         let (stream, buffer) = (&mut session.stream, &mut session.read_buffer);
         if ready!(http1::poll_fill(
             stream,

@@ -23,18 +23,20 @@ use super::large_heads::LargeHeadQueue;
 use super::proxy_protocol::begins_with_header;
 use super::session::Http1Session;
 use super::{PortSettings, RequestHandler, ServerPhase, http2};
+use crate::base::open_files::SocketGuard;
 use crate::monitoring::statistics::NO_ROUTE;
 use crate::protocol::header_values::is_event_stream;
 use crate::protocol::http1::RequestParseError;
 use crate::protocol::incoming::IncomingBody;
 use crate::protocol::send_buffer;
 use crate::protocol::upgrade::UpgradedConnection;
+use crate::upstream::admission::Admission;
 
 /// With the kernel's nine probes, a client that has vanished is noticed after 150 seconds.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 /// The connection is closed if the client does not finish its TLS handshake within this time.
 const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(75);
-/// When the connection limit is reached, connections that have been idle for this long are closed to make room.
+/// Above 90 % of the connection limit, connections that have been idle for this long are closed to make room.
 const IDLE_TIMEOUT_AT_LIMIT: Duration = Duration::from_secs(10);
 /// How long an HTTP/2 client that has been idle for `IDLE_TIMEOUT_AT_LIMIT` gets to acknowledge the `GOAWAY`.
 const IDLE_GOAWAY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -49,7 +51,7 @@ const TLS_REQUIRED_RESPONSE: &[u8] =
 pub(super) struct ServerSignals {
     pub(super) phase: watch::Receiver<ServerPhase>,
     pub(super) settings: watch::Receiver<Arc<PortSettings>>,
-    /// Signals that the connection limit is reached, so that idle connections should close.
+    /// Signals that the connection limit is near, so that idle connections should close.
     pub(super) close_idle: watch::Receiver<()>,
     pub(super) send_timeout: Duration,
 }
@@ -143,6 +145,8 @@ pub(super) async fn serve<H: RequestHandler>(
     mut signals: ServerSignals,
 ) {
     let _open = handler.statistics().record_connection();
+    let _client = handler.admission().map(Admission::count_client);
+    let _socket = SocketGuard::new();
     if let Err(error) = configure_socket(&stream) {
         tracing::debug!(%error, %peer, "the options of a client connection cannot be set");
     }
@@ -160,28 +164,40 @@ pub(super) async fn serve<H: RequestHandler>(
         close_requested: Notify::new(),
         large_heads: LargeHeadQueue::default(),
     });
-    let Some(tls) = &settings.tls else {
-        let is_http2 = if settings.h2c {
-            detect_http2(&stream, &client, &settings, &mut signals).await
-        } else {
-            Some(false)
-        };
-        return match is_http2 {
-            Some(true) => http2::serve(stream, client, &settings, signals).await,
-            Some(false) => serve_http1(stream, client, &settings, signals).await,
-            None => {}
-        };
+    // Each protocol's future is boxed, so that a connection has the memory of its own protocol only.
+    if let Some(tls) = &settings.tls {
+        return Box::pin(serve_tls(stream, &tls.config, client, &settings, signals)).await;
+    }
+    let is_http2 = if settings.h2c {
+        Box::pin(detect_http2(&stream, &client, &settings, &mut signals)).await
+    } else {
+        Some(false)
     };
-    let handshake = tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, handshake(stream, &tls.config));
+    match is_http2 {
+        Some(true) => Box::pin(http2::serve(stream, client, &settings, signals)).await,
+        Some(false) => Box::pin(serve_http1(stream, client, &settings, signals)).await,
+        None => {}
+    }
+}
+
+async fn serve_tls<H: RequestHandler>(
+    stream: TcpStream,
+    config: &Arc<rustls::ServerConfig>,
+    client: Arc<ClientConnection<H>>,
+    settings: &PortSettings,
+    mut signals: ServerSignals,
+) {
+    let peer = client.peer;
+    let handshake = tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, handshake(stream, config));
     let stream = tokio::select! {
         stream = handshake => stream.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())),
-        _ = wait_for_close_signal(&client, &settings, &mut signals) => return,
+        _ = wait_for_close_signal(&client, settings, &mut signals) => return,
     };
     match stream {
         Ok(stream) if stream.get_ref().1.alpn_protocol() == Some(b"h2") => {
-            http2::serve(stream, client, &settings, signals).await;
+            http2::serve(stream, client, settings, signals).await;
         }
-        Ok(stream) => serve_http1(stream, client, &settings, signals).await,
+        Ok(stream) => serve_http1(stream, client, settings, signals).await,
         Err(error) => {
             tracing::debug!(%error, %peer, "a TLS handshake failed");
             // Count the failure, because rollouts must notice a version that locks clients out. A probe that only connects and
@@ -263,6 +279,7 @@ async fn serve_http1<H, S>(
     let upgraded = UpgradedConnection {
         stream: Box::new(session.stream),
         buffer: session.read_buffer,
+        socket: None,
     };
     let _busy = client.activity.begin_request();
     let mut serving = task(upgraded, client.closing.clone()).map(io::Result::Ok);

@@ -92,13 +92,15 @@ impl ConnectionLimiter {
     }
 
     pub fn admit(&mut self) -> ConnectionAdmission {
-        if let Ok(permit) = self.permits.clone().try_acquire_owned() {
-            return ConnectionAdmission::Admitted(permit);
-        }
         let now = Instant::now();
-        if now >= self.next_close_idle {
+        // Idle connections make room before admission sheds any request.
+        let is_nearly_full = self.permits.available_permits() <= self.limits.max_connections / 10;
+        if is_nearly_full && now >= self.next_close_idle {
             self.next_close_idle = now + CLOSE_IDLE_INTERVAL;
             self.close_idle.send_replace(());
+        }
+        if let Ok(permit) = self.permits.clone().try_acquire_owned() {
+            return ConnectionAdmission::Admitted(permit);
         }
         if now >= self.next_warning {
             self.next_warning = now + WARNING_INTERVAL;
@@ -180,6 +182,16 @@ async fn client_address(
     } else {
         Ok(Some(peer))
     }
+}
+
+/// Serves one health check without a permit, and closes its connection.
+pub(super) async fn serve_health_check<H: RequestHandler>(
+    stream: TcpStream,
+    peer: SocketAddr,
+    handler: H,
+    signals: ServerSignals,
+) {
+    let _ = timeout(EXCESS_TIMEOUT, reject(stream, peer, handler, signals)).await;
 }
 
 async fn reject<H: RequestHandler>(

@@ -10,6 +10,7 @@ mod connection_limit;
 mod half_close;
 mod http2;
 mod large_heads;
+mod probe_lane;
 mod proxy_protocol;
 mod rejecting_handler;
 mod session;
@@ -27,6 +28,7 @@ use crate::base::{cores, open_files};
 use crate::config::tls::TlsError;
 use crate::monitoring::statistics::GatewayStatistics;
 use crate::protocol::incoming::IncomingBody;
+use crate::upstream::admission::Admission;
 
 use std::io;
 use std::net::SocketAddr;
@@ -68,6 +70,11 @@ pub trait RequestHandler: Clone + Send + Sync + 'static {
 
     /// The statistics in which the server counts its connections.
     fn statistics(&self) -> &Arc<GatewayStatistics>;
+
+    /// Counts the connections and streams for fair admission. `None` if the handler sheds no requests.
+    fn admission(&self) -> Option<&Arc<Admission>> {
+        None
+    }
 
     /// Whether connections close after their next response, so that clients move to another gateway.
     fn is_draining(&self) -> bool;
@@ -154,6 +161,9 @@ impl Server {
             close_idle: close_idle.subscribe(),
             send_timeout: limits.send_timeout,
         };
+        if let Some(admission) = handler.admission() {
+            admission.set_max_connections(limits.max_connections);
+        }
         let limiter = ConnectionLimiter::new(limits, close_idle);
         let listener = Arc::new(listener);
         let weak = Arc::downgrade(&listener);
@@ -298,6 +308,10 @@ async fn accept_loop<H: RequestHandler>(
             Ok((stream, peer)) => {
                 let admission = limiter.admit();
                 let (handler, signals) = (handler.clone(), signals.clone());
+                if cores::are_saturated() {
+                    tokio::spawn(probe_lane::serve(stream, peer, admission, handler, signals));
+                    continue;
+                }
                 let serving = cores::serve(stream, move |stream| {
                     admission.serve(stream, peer, handler, signals)
                 });

@@ -28,7 +28,7 @@ use crate::base::yield_budget::YieldBudget;
 use crate::protocol::http1::{
     self, BodyFraming, BodyWriter, RequestHead, RequestParseError, WriteBuffer,
 };
-use crate::protocol::incoming::BodyDeadlines;
+use crate::protocol::incoming::{BodyDeadlines, NewConnection};
 use crate::protocol::upgrade::{OnUpgrade, UpgradeTask};
 
 /// After this many requests that were already waiting to be read, a connection lets the others of its core run.
@@ -150,6 +150,7 @@ impl<S: ClientStream> Http1Session<S> {
         &mut self,
         client: &ClientConnection<H>,
     ) -> io::Result<()> {
+        let mut is_first = true;
         let mut pipelined = YieldBudget::<MAX_PIPELINED_REQUESTS>::default();
         loop {
             let head = poll_fn(|cx| {
@@ -162,7 +163,7 @@ impl<S: ClientStream> Http1Session<S> {
                 polled
             });
             let head = head.await?;
-            let head = match head {
+            let mut head = match head {
                 None => return Ok(()),
                 Some(Ok(head)) => head,
                 Some(Err(error)) => {
@@ -171,6 +172,9 @@ impl<S: ClientStream> Http1Session<S> {
                     return rejecting.await?;
                 }
             };
+            if std::mem::take(&mut is_first) {
+                head.parts.extensions.insert(NewConnection);
+            }
             let _busy = self.activity.begin_request();
             if self.head_bytes > MAX_ORDINARY_HEAD_BYTES {
                 Box::pin(client.large_heads.wait_for_turn()).await;

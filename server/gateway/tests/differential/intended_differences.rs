@@ -223,16 +223,33 @@ const INTENDED_DIFFERENCES: &[IntendedDifference] = &[
             let is_hop_by_hop = |(name, _): &(String, String)| {
                 ["te", "keep-alive", "expect"].contains(&name.as_str())
             };
-            let theirs = difference.theirs.backend_requests.iter();
-            let mut theirs = theirs.map(|upstream| {
-                let mut headers = upstream.headers.clone();
-                headers.retain(|header| !is_hop_by_hop(header));
-                headers
-            });
-            let mut ours = difference.ours.backend_requests.iter();
-            ours.all(|upstream| theirs.next().is_some_and(|it| it == upstream.headers))
+            let is_same = |ours: &(String, String), theirs: &(String, String)| {
+                let offers_only_gzip = ours.0 == "accept-encoding"
+                    && ours.1 == "gzip"
+                    && theirs.1.contains("br")
+                    && difference.endpoint["output_encoding"] != "no-op";
+                ours.0 == theirs.0 && (ours.1 == theirs.1 || offers_only_gzip)
+            };
+            let mut theirs = difference.theirs.backend_requests.iter();
+            difference.ours.backend_requests.iter().all(|ours| {
+                let Some(theirs) = theirs.next() else {
+                    return false;
+                };
+                let expected = Vec::from_iter(
+                    theirs
+                        .headers
+                        .iter()
+                        .filter(|header| !is_hop_by_hop(header)),
+                );
+                ours.headers.len() == expected.len()
+                    && ours
+                        .headers
+                        .iter()
+                        .zip(expected)
+                        .all(|(ours, theirs)| is_same(ours, theirs))
+            })
         },
-        reason: "headers of one connection, such as `TE`, end with it",
+        reason: "headers of one connection, such as `TE`, end with it, and a backend that is decoded is offered only gzip",
     },
     IntendedDifference {
         mismatch: "body",

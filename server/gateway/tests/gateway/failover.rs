@@ -1,17 +1,15 @@
 //! `krakend-node/failover`: ejected hosts, health checks and retries.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use hyper::Request;
 use krakend_test_tools::wait_until;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
-use tokio::net::TcpSocket;
 
-use crate::raw::{self, read_head};
+use crate::raw::{self, closed_port, read_head, scripted_host};
 use crate::support::{MockBackend, TestGateway, client, send_body};
 
 /// Builds a configuration with GET and POST `/a` and a no-op GET `/raw`, which all proxy to `/user`.
@@ -30,30 +28,6 @@ fn start(hosts: &[SocketAddr], options: &Value) -> TestGateway {
     let gateway = TestGateway::unconfigured();
     gateway.apply_document(&document(hosts, options));
     gateway
-}
-
-/// A port that refuses connections for as long as its socket lives.
-fn closed_port() -> (TcpSocket, SocketAddr) {
-    let socket = TcpSocket::new_v4().unwrap();
-    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    let address = socket.local_addr().unwrap();
-    (socket, address)
-}
-
-/// Starts a host that sends `response` to each request and then closes the connection. Returns its address and its request
-/// counter.
-async fn scripted_host(response: String) -> (SocketAddr, Arc<AtomicUsize>) {
-    let requests = Arc::new(AtomicUsize::new(0));
-    let counter = requests.clone();
-    let address = raw::backend(move |mut stream| {
-        let (counter, response) = (counter.clone(), response.clone());
-        async move {
-            read_head(&mut stream).await;
-            counter.fetch_add(1, Ordering::Relaxed);
-            let _ = stream.write_all(response.as_bytes()).await;
-        }
-    });
-    (address.await, requests)
 }
 
 async fn post(gateway: &TestGateway, body: &'static str) -> u16 {
@@ -147,7 +121,7 @@ async fn a_post_that_a_layer_of_the_backend_has_read_goes_to_another_host_too() 
 }
 
 #[tokio::test]
-async fn a_request_that_every_host_fails_ejects_none_and_its_retries_stay_within_the_budget() {
+async fn a_request_that_every_host_fails_ejects_none_and_its_retries_soon_end() {
     let mut hosts = Vec::new();
     for _ in 0..3 {
         hosts.push(scripted_host("HTTP/1.1 503 -\r\n\r\n".into()).await);
@@ -158,7 +132,11 @@ async fn a_request_that_every_host_fails_ejects_none_and_its_retries_stay_within
         assert!(number > 4 || ejected(&gateway).is_empty());
     }
     let requests: usize = hosts.iter().map(|it| it.1.load(Ordering::Relaxed)).sum();
-    assert_eq!(requests, 100 + 10 + 20);
+    assert_eq!(
+        requests,
+        100 + 6,
+        "retries end once each host has failed three times"
+    );
     assert!(ejected(&gateway).len() <= 1);
 }
 

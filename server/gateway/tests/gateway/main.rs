@@ -2,9 +2,12 @@
 
 mod access_checks;
 mod access_log;
+mod admission;
 mod aggregation;
 mod api_keys;
 mod backend_errors;
+mod bad_hosts;
+mod call_limits;
 mod certificates;
 mod client_connections;
 #[path = "../collector/mod.rs"]
@@ -26,6 +29,7 @@ mod lua_parity;
 mod malformed_requests;
 mod many_headers;
 mod merging;
+mod pass_through;
 #[path = "../port/mod.rs"]
 mod port;
 mod proxy_protocol;

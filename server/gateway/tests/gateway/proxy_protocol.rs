@@ -63,7 +63,7 @@ async fn a_trusted_balancer_names_the_client_in_either_version() {
 async fn only_a_balancer_may_send_the_header_and_it_must_except_for_a_health_check() {
     let backend = MockBackend::start().await;
     let (balanced, direct) = (
-        gateway_trusting("127.0.0.1", &backend),
+        gateway_trusting("127.0.0.1/32", &backend),
         gateway_trusting("10.0.0.0/8", &backend),
     );
     assert!(

@@ -1,12 +1,14 @@
 //! A test client and a mock backend that work with raw bytes instead of an HTTP library.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use krakend_gateway::{ConnectionLimits, Engine, GatewayStatistics, PortSettings, Server};
 use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use crate::support::TestGateway;
 
@@ -110,4 +112,28 @@ pub async fn read_slowly(stream: &mut TcpStream, duration: Duration) {
         ticks.tick().await;
         stream.read_exact(&mut vec![0; 20_000]).await.unwrap();
     }
+}
+
+/// A port that refuses connections for as long as its socket lives.
+pub fn closed_port() -> (TcpSocket, SocketAddr) {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = socket.local_addr().unwrap();
+    (socket, address)
+}
+
+/// Starts a host that sends `response` to each request and then closes the connection. Returns its address and its request
+/// counter.
+pub async fn scripted_host(response: String) -> (SocketAddr, Arc<AtomicUsize>) {
+    let requests = Arc::new(AtomicUsize::new(0));
+    let counter = requests.clone();
+    let address = backend(move |mut stream| {
+        let (counter, response) = (counter.clone(), response.clone());
+        async move {
+            read_head(&mut stream).await;
+            counter.fetch_add(1, Ordering::Relaxed);
+            let _ = stream.write_all(response.as_bytes()).await;
+        }
+    });
+    (address.await, requests)
 }

@@ -128,7 +128,8 @@ async fn a_surplus_response_that_the_runtime_has_not_seen_yet_is_discarded() {
     let response = |body: &str| format!("HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\n{body}");
     let get = async || {
         let request = Request::get(&url).body(Empty::<Bytes>::new()).unwrap();
-        let response = pool.request(request, ConnectionReuse::Pooled).await;
+        let (head, body) = request.into_parts();
+        let response = pool.request(&head, body, ConnectionReuse::Pooled).await;
         let body = response.unwrap().into_body();
         body.collect().await.unwrap().to_bytes()
     };

@@ -57,7 +57,7 @@ const REQUESTS: [RequestSpec; 4] = [
         "GET",
         "",
         &[
-            ("accept-encoding", "gzip, br"),
+            ("accept-encoding", "gzip, identity"),
             ("x-a", "1"),
             ("user-agent", "a"),
             ("user-agent", "b"),

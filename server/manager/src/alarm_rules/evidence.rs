@@ -105,6 +105,8 @@ fn call_failure(call: &BackendCall) -> CallFailure {
         (Some(FailureKind::Tls), _) => CallFailure::Tls,
         (Some(FailureKind::Timeout), _) => CallFailure::Timeout,
         (Some(FailureKind::Status), Some(status)) => CallFailure::Status(status),
+        (Some(FailureKind::Shed), _) => CallFailure::Shed,
+        (Some(FailureKind::ConcurrencyLimit), _) => CallFailure::ConcurrencyLimit,
         _ => CallFailure::Other,
     }
 }

@@ -55,6 +55,9 @@ impl LimitSettings {
         }
         raise_open_file_limit();
         let max_files = max_open_files();
+        krakend_gateway::set_max_sockets(
+            max_files.saturating_sub(RESERVED_FILES).max(max_files / 2),
+        );
         let limits = self.connections(max_files);
         if self
             .max_connections

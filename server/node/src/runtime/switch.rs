@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use http::{Request, Response};
 use http_body_util::Either;
-use krakend_gateway::{Engine, GatewayBody, GatewayStatistics, IncomingBody, RequestHandler};
+use krakend_gateway::{
+    Admission, Engine, GatewayBody, GatewayStatistics, IncomingBody, RequestHandler,
+};
 use parking_lot::RwLock;
 
 use super::EngineKind;
@@ -31,7 +33,11 @@ impl EngineSwitch {
         let statistics = GatewayStatistics::new();
         let engine = Engine::new(statistics.clone());
         Self {
-            front_proxy: FrontProxy::new(statistics, engine.access().clone()),
+            front_proxy: FrontProxy::new(
+                statistics,
+                engine.access().clone(),
+                engine.admission().clone(),
+            ),
             engine,
             active: Arc::new(RwLock::new(Arc::new(active))),
         }
@@ -91,6 +97,10 @@ impl RequestHandler for EngineSwitch {
 
     fn statistics(&self) -> &Arc<GatewayStatistics> {
         self.engine.statistics()
+    }
+
+    fn admission(&self) -> Option<&Arc<Admission>> {
+        Some(self.engine.admission())
     }
 
     fn is_draining(&self) -> bool {

@@ -1,5 +1,6 @@
 //! Tests the gateway runtime of a node, and its part in staged rollouts.
 
+mod admission;
 mod both_gateways;
 mod counted_statuses;
 mod dry_runs;

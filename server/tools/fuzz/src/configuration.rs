@@ -1,7 +1,7 @@
 //! Fuzzes configuration documents in JSON, YAML and TOML, and the routes that they define.
 
 use krakend_document::ConfigFormat;
-use krakend_gateway::{CheckStrictness, RouteTable, check, parse};
+use krakend_gateway::{CheckStrictness, check, parse, route_table};
 
 use crate::FuzzTarget;
 
@@ -41,7 +41,7 @@ fn check_json(document: &[u8]) {
     );
     match parse(document, CheckStrictness::Strict) {
         Ok((config, _)) => {
-            let routes = RouteTable::new(&config);
+            let routes = route_table(&config);
             for endpoint in &config.endpoints {
                 routes.endpoint_of(&endpoint.method, &endpoint.endpoint);
             }

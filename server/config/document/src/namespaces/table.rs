@@ -197,7 +197,9 @@ pub static NAMESPACES: &[NamespaceSpec] = &[
     enterprise("modifier/response-body-generator", Traffic),
     enterprise("modifier/response-headers", Traffic),
     enterprise("plugin/middleware", Guard),
-    enterprise("qos/circuit-breaker/http", Breaker),
+    enterprise("qos/circuit-breaker/http", Breaker)
+        .open_to_teams()
+        .at(&[Backend]),
     enterprise("qos/ratelimit/router/redis", RateLimit)
         .open_to_teams()
         .at(&[Endpoint])
@@ -229,6 +231,15 @@ pub static NAMESPACES: &[NamespaceSpec] = &[
     embedded("krakend-node/failover", Traffic)
         .open_to_teams()
         .at(&[Service, Backend]),
+    embedded("krakend-node/balancing", Traffic)
+        .open_to_teams()
+        .at(&[Service, Backend]),
+    embedded("krakend-node/concurrency", Breaker)
+        .open_to_teams()
+        .at(&[Backend]),
+    embedded("krakend-node/pass-through", Traffic)
+        .open_to_teams()
+        .at(&[Endpoint]),
     embedded("krakend-node/auth", Access)
         .open_to_teams()
         .urls(JWK_URL_OPTIONS)

@@ -8,6 +8,7 @@
 //! A difference that may still be due to chance extends the verification window. `cargo xtask bench judge` measures the effect of
 //! the thresholds in this folder: run it after changing one.
 
+mod added_hosts;
 mod assessment;
 mod client_errors;
 mod comparison;
@@ -253,6 +254,7 @@ fn collect_findings(
     };
     latency::check(input, endpoints, &backends, &mut findings);
     findings.possible_overload = overload::check(input, &backends, totals, &mut findings);
+    added_hosts::check(input, &backends, &mut findings);
     shared_backends::check(input, endpoints, &backends, &mut findings);
     let mut node_findings = vec![processes::crashes(input)];
     if is_same_engine {

@@ -1,7 +1,7 @@
 //! Groups the statistics from during and before a verification window by endpoint and by backend, and computes rates such as the
 //! 5xx rate from them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::assessment::{OldAndNewRatio, RatioTimeSeries};
 use super::{JudgeInput, ResponseMetrics};
@@ -133,6 +133,23 @@ impl<'a> JudgeTargetStatistics<'a> {
 
     pub fn has_baseline(&self) -> bool {
         self.all.iter().any(|it| !it.old.is_empty()) || self.past.iter().any(|it| !it.is_empty())
+    }
+
+    /// A backend's rate on the switched nodes, for each of its hosts.
+    pub fn new_by_host(&self, metric: RatioMetric<'_>) -> BTreeMap<&'a str, RequestRatio> {
+        let mut by_host = BTreeMap::<_, RequestRatio>::new();
+        for packed in self.all.iter().flat_map(|interval| &interval.new) {
+            let sum = by_host.entry(packed.first).or_default();
+            *sum = *sum + metric(packed);
+        }
+        by_host
+    }
+
+    /// The hosts of a backend that nodes have called without the change.
+    pub fn baseline_hosts(&self) -> BTreeSet<&'a str> {
+        let old = self.all.iter().flat_map(|interval| &interval.old);
+        let past = self.past.iter().flatten().chain(&self.fleet_past);
+        old.chain(past).map(|packed| packed.first).collect()
     }
 
     pub fn series(&self, metric: RatioMetric<'_>) -> RatioTimeSeries {

@@ -1,5 +1,6 @@
 //! The test harness for rollouts: the real state machine, planner and judge, with simulated nodes.
 
+mod added_hosts;
 mod attribution;
 mod back_to_back;
 mod baselines;

@@ -15,6 +15,8 @@ pub struct TestTraffic {
     pub backend_ms: Option<f64>,
     /// The URL pattern, calls and errors of each additional backend.
     pub other_backends: Vec<(&'static str, u64, u64)>,
+    /// A further host of `backend`, which fails 100 calls.
+    pub dead_host: Option<&'static str>,
     pub memory_mib: u64,
     pub restarts: u32,
 }
@@ -39,6 +41,7 @@ impl TestTraffic {
             backend_errors: 0,
             backend_ms: None,
             other_backends: Vec::new(),
+            dead_host: None,
             memory_mib: 60,
             restarts: 0,
         }
@@ -73,12 +76,20 @@ impl TestTraffic {
             timeouts: 0,
             latency: backend_latency(calls),
         });
+        let dead = self.dead_host.map(|host| BackendSample {
+            host: host.into(),
+            url_pattern: self.backend.into(),
+            calls: 100,
+            errors: 100,
+            timeouts: 0,
+            latency: backend_latency(100),
+        });
         StatisticsSample {
             seq: start_ms / SAMPLE_MS,
             start_ms,
             end_ms: start_ms + SAMPLE_MS,
             endpoints: endpoints.collect(),
-            backends: backends.collect(),
+            backends: backends.chain(dead).collect(),
             connections: 1,
             memory_bytes: self.memory_mib << 20,
             cpu_ms: 1,

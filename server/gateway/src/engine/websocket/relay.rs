@@ -90,6 +90,7 @@ pub async fn run(
             .as_mut()
             .map_or(Poll::Pending, |it| it.poll_revoked(cx))
     });
+    let _socket = backend.socket;
     let close = CloseSignal::default();
     let (client_reader, client_writer) = tokio::io::split(client.stream);
     let (backend_reader, backend_writer) = tokio::io::split(backend.stream);
@@ -404,7 +405,14 @@ mod tests {
             let connect = |received: &[u8]| {
                 let (ours, peer) = duplex(flood.len());
                 let (stream, buffer) = (Box::new(ours), BytesMut::from(received));
-                (UpgradedConnection { stream, buffer }, peer)
+                (
+                    UpgradedConnection {
+                        stream,
+                        buffer,
+                        socket: None,
+                    },
+                    peer,
+                )
             };
             let ((sender, _sender_peer), (receiver, mut peer)) = (connect(&flood), connect(&[]));
             let (client, backend) = if is_from_client {

@@ -23,13 +23,17 @@ pub enum FailureKind {
     Status,
     Undecodable,
     BreakerOpen,
+    /// The backend holds too much of the node's connections, files or buffers, so the request was not admitted.
+    Shed,
+    /// The host had as many calls as `krakend-node/concurrency` allows.
+    ConcurrencyLimit,
     #[serde(other)]
     Other,
 }
 
 impl FailureKind {
     /// All kinds, in the order of their discriminants.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 11] = [
         Self::Refused,
         Self::Timeout,
         Self::Dns,
@@ -38,6 +42,8 @@ impl FailureKind {
         Self::Status,
         Self::Undecodable,
         Self::BreakerOpen,
+        Self::Shed,
+        Self::ConcurrencyLimit,
         Self::Other,
     ];
 
@@ -52,6 +58,8 @@ impl FailureKind {
             Self::Status => "status",
             Self::Undecodable => "undecodable",
             Self::BreakerOpen => "breaker-open",
+            Self::Shed => "shed",
+            Self::ConcurrencyLimit => "concurrency-limit",
             Self::Other => "other",
         }
     }

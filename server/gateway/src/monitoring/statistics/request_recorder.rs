@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use http::{HeaderMap, Method, StatusCode};
 
 use super::EndpointSeries;
-use crate::monitoring::samples::{RejectionReason, RequestOutcome, RequestTrace};
+use crate::monitoring::samples::{BackendCall, RejectionReason, RequestOutcome, RequestTrace};
 use crate::protocol::upload::UploadMonitor;
 
 /// The status of a request whose client left before the response, as in nginx.
@@ -87,6 +87,13 @@ impl RequestRecorder {
     pub fn set_rejection(&mut self, reason: RejectionReason) {
         if let Some(trace) = &self.trace {
             trace.set_rejection(reason);
+        }
+    }
+
+    /// Records a call that the gateway did not even begin.
+    pub(crate) fn add_call(&mut self, call: BackendCall) {
+        if let Some(trace) = &self.trace {
+            trace.add_call(call);
         }
     }
 

@@ -60,6 +60,11 @@ where
         self.is_blocked
     }
 
+    /// Whether the peer does not read, although the body has more to come.
+    pub fn is_stalled(&self) -> bool {
+        self.is_blocked && self.body.is_some()
+    }
+
     /// The body, or `None` once it has yielded all its data.
     pub fn body(&self) -> Option<&B> {
         self.body.as_ref()

@@ -22,14 +22,15 @@ pub use write::{BodyFraming, write_content_length, write_header, write_response_
 pub use write_buffer::WriteBuffer;
 
 use std::io;
+use std::mem::MaybeUninit;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::BytesMut;
-use tokio::io::AsyncRead;
+use tokio::io::{AsyncRead, ReadBuf};
 use tokio_util::io::poll_read_buf;
 
-/// The size of the read buffer while a connection waits for its next message. Most heads fit into it.
+/// The size of the first read of a message. Most heads fit into it.
 pub const HEAD_BUFFER_BYTES: usize = 4 * 1024;
 /// The maximum size of the read buffer while a body is being read.
 const MAX_READ_BUFFER_BYTES: usize = 64 * 1024;
@@ -54,8 +55,28 @@ pub fn poll_fill<S: AsyncRead + Unpin>(
         // Free an oversized buffer: there can be many idle connections, and each would retain its allocation.
         *buffer = BytesMut::new();
     }
+    if buffer.is_empty()
+        && buffer.capacity() < HEAD_BUFFER_BYTES
+        && reserve_bytes <= HEAD_BUFFER_BYTES
+    {
+        return poll_fill_exact(stream, buffer, cx);
+    }
     if buffer.capacity() == buffer.len() {
         buffer.reserve(reserve_bytes);
     }
     poll_read_buf(Pin::new(stream), cx, buffer)
+}
+
+/// Reads onto the stack, so that a waiting connection's buffer is no larger than its messages. Thousands may be waiting.
+#[inline(never)]
+fn poll_fill_exact<S: AsyncRead + Unpin>(
+    stream: &mut S,
+    buffer: &mut BytesMut,
+    cx: &mut Context<'_>,
+) -> Poll<io::Result<usize>> {
+    let mut space = [MaybeUninit::uninit(); HEAD_BUFFER_BYTES];
+    let mut received = ReadBuf::uninit(&mut space);
+    ready!(Pin::new(stream).poll_read(cx, &mut received))?;
+    buffer.extend_from_slice(received.filled());
+    Poll::Ready(Ok(buffer.len()))
 }

@@ -162,10 +162,19 @@ pub fn write_content_length(length: u64, out: &mut Vec<u8>) {
 /// Writes a header with its name capitalised as in Go (`X-Request-Id`), because some scripts depend on that spelling.
 pub fn write_header(name: &HeaderName, value: &HeaderValue, out: &mut Vec<u8>) {
     match name.as_str() {
-        // Nearly every exchange has these.
+        // Most exchanges have these.
+        "accept" => out.extend_from_slice(b"Accept: "),
         "accept-encoding" => out.extend_from_slice(b"Accept-Encoding: "),
+        "accept-language" => out.extend_from_slice(b"Accept-Language: "),
+        "authorization" => out.extend_from_slice(b"Authorization: "),
+        "cache-control" => out.extend_from_slice(b"Cache-Control: "),
         "content-length" => out.extend_from_slice(b"Content-Length: "),
         "content-type" => out.extend_from_slice(b"Content-Type: "),
+        "cookie" => out.extend_from_slice(b"Cookie: "),
+        "date" => out.extend_from_slice(b"Date: "),
+        "last-modified" => out.extend_from_slice(b"Last-Modified: "),
+        "referer" => out.extend_from_slice(b"Referer: "),
+        "server" => out.extend_from_slice(b"Server: "),
         "user-agent" => out.extend_from_slice(b"User-Agent: "),
         "x-forwarded-for" => out.extend_from_slice(b"X-Forwarded-For: "),
         "x-forwarded-host" => out.extend_from_slice(b"X-Forwarded-Host: "),

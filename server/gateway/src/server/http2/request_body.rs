@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use http_body_util::BodyExt as _;
 use hyper::body::{Body, Frame, SizeHint};
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep_until};
@@ -20,6 +21,9 @@ pub(super) const MAX_ABANDONED_UPLOADS: usize = 1_000;
 
 /// A body that was not read for this long may have exhausted the connection's flow-control window.
 const MIN_PAUSE: Duration = Duration::from_millis(250);
+/// The rest of a refused upload is discarded for this long before its stream is reset. A client that gets the reset together with
+/// the response, such as curl 7.88, would lose the status.
+const DISCARD_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The request bodies of one connection, which share its flow-control window.
 #[derive(Debug, Default)]
@@ -72,7 +76,8 @@ impl Drop for PauseGuard {
 
 #[derive(Debug)]
 pub(super) struct Http2RequestBody {
-    inner: hyper::body::Incoming,
+    /// `None` only while the body is dropped.
+    inner: Option<hyper::body::Incoming>,
     deadlines: BodyDeadlines,
     timer: Option<Pin<Box<Sleep>>>,
     uploads: Arc<ConnectionUploads>,
@@ -81,8 +86,13 @@ pub(super) struct Http2RequestBody {
 
 impl Drop for Http2RequestBody {
     fn drop(&mut self) {
-        if !self.inner.is_end_stream() {
-            self.uploads.abandoned.fetch_add(1, Ordering::Relaxed);
+        let Some(mut rest) = self.inner.take().filter(|body| !body.is_end_stream()) else {
+            return;
+        };
+        self.uploads.abandoned.fetch_add(1, Ordering::Relaxed);
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            let discarding = async move { while let Some(Ok(_)) = rest.frame().await {} };
+            runtime.spawn(tokio::time::timeout(DISCARD_TIMEOUT, discarding));
         }
     }
 }
@@ -94,7 +104,7 @@ impl Http2RequestBody {
         uploads: Arc<ConnectionUploads>,
     ) -> Self {
         Self {
-            inner,
+            inner: Some(inner),
             deadlines,
             timer: None,
             pause: Some(PauseGuard::new(&uploads)),
@@ -126,24 +136,27 @@ impl Body for Http2RequestBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         self.pause = None;
-        let Poll::Ready(frame) = Pin::new(&mut self.inner).poll_frame(cx) else {
+        let Some(inner) = &mut self.inner else {
+            return Poll::Ready(None);
+        };
+        let Poll::Ready(frame) = Pin::new(inner).poll_frame(cx) else {
             ready!(self.poll_deadline(cx));
             return Poll::Ready(Some(Err(RequestBodyError::Timeout.into())));
         };
         self.deadlines.record_progress();
-        self.pause = (!self.inner.is_end_stream()).then(|| PauseGuard::new(&self.uploads));
+        self.pause = (!self.is_end_stream()).then(|| PauseGuard::new(&self.uploads));
         // hyper ends a body normally on RST_STREAM with NO_ERROR, and the backend would take the truncated upload for a whole one.
-        if frame.is_none() && !self.inner.is_end_stream() {
+        if frame.is_none() && !self.is_end_stream() {
             return Poll::Ready(Some(Err(RequestBodyError::Incomplete.into())));
         }
         Poll::Ready(frame).map_err(|_| RequestBodyError::Incomplete.into())
     }
 
     fn is_end_stream(&self) -> bool {
-        self.inner.is_end_stream()
+        self.inner.as_ref().is_none_or(Body::is_end_stream)
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.inner.size_hint()
+        self.inner.as_ref().map(Body::size_hint).unwrap_or_default()
     }
 }

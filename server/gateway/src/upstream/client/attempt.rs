@@ -60,6 +60,8 @@ struct AttemptState {
     is_blocked_on_client: bool,
     /// Whether the host gets a request that must not be sent twice. A script or a modifier can turn a GET into such a request.
     is_unsafe: bool,
+    /// Whether the attempt is given up for one at another host.
+    is_superseded: bool,
     retry: RetryConditions,
 }
 
@@ -106,6 +108,7 @@ impl AttemptProgress {
         let progress = self.0.lock();
         let may_repeat = progress.retry.if_sent && !progress.is_unsafe;
         match progress.stage {
+            _ if progress.is_superseded => true,
             AttemptStage::Unsent => progress.retry.if_unsent,
             AttemptStage::Broken => may_repeat,
             AttemptStage::Responded(status) => {
@@ -113,6 +116,10 @@ impl AttemptProgress {
             }
             AttemptStage::NotStarted | AttemptStage::Waiting => false,
         }
+    }
+
+    pub fn supersede(&self) {
+        self.0.lock().is_superseded = true;
     }
 
     pub fn set(&self, stage: AttemptStage) {

@@ -118,6 +118,13 @@ impl BackendConnector {
         stream
     }
 
+    /// The deadline leaves the TLS handshake out, which may be slow at every host.
+    pub(super) fn with_tcp_deadline(&self, deadline: Option<tokio::time::Instant>) -> Self {
+        let mut connector = self.clone();
+        connector.tcp.deadline = deadline;
+        connector
+    }
+
     async fn connect_directly(
         &self,
         uri: &Uri,

@@ -18,11 +18,15 @@ use krakend_connect::OutboundStream;
 use super::pool::{PoolShard, RequestBody};
 use super::request_head::{ConnectionTarget, RequestHead};
 use super::tcp::ResolvedAddress;
+use crate::base::memory_budget::MemoryReservation;
+use crate::base::open_files::SocketGuard;
 use crate::protocol::http1::{self, BodyDecoder, BodyWriter, ResponseHead, WriteBuffer};
 use crate::protocol::upgrade::UpgradedConnection;
 
 /// The maximum size of a response head. As in Go, it is ten times the limit for a request head.
 const MAX_HEAD_BYTES: usize = 10 * 1024 * 1024;
+/// An estimate of the buffers of an upload that waits for its backend to read.
+const STALLED_UPLOAD_BYTES: usize = 64 * 1024;
 
 /// The scheme, authority and address that a connection leads to.
 #[derive(Clone)]
@@ -67,6 +71,7 @@ pub struct BackendConnection<B: RequestBody> {
     stream: TokioIo<OutboundStream>,
     read_buffer: BytesMut,
     write_buffer: WriteBuffer,
+    socket: SocketGuard,
 }
 
 impl<B: RequestBody> BackendConnection<B> {
@@ -84,6 +89,7 @@ impl<B: RequestBody> BackendConnection<B> {
             stream: TokioIo::new(stream),
             read_buffer: BytesMut::new(),
             write_buffer: WriteBuffer::default(),
+            socket: SocketGuard::new(),
         }
     }
 
@@ -108,6 +114,7 @@ impl<B: RequestBody> BackendConnection<B> {
             (None, BodyWriter::new(body, framing))
         };
         let (mut body_writer, mut write_error, mut scanned) = (Some(body_writer), None, 0);
+        let mut stalled_upload = None;
         let connection = &mut *self;
         let head = poll_fn(|cx| {
             if let Some(writer) = &mut body_writer
@@ -121,6 +128,10 @@ impl<B: RequestBody> BackendConnection<B> {
                     Err(error) if is_closed(&error) => write_error = Some(error),
                     Err(error) => return Poll::Ready(Err(error)),
                 }
+            }
+            if stalled_upload.is_none() && body_writer.as_ref().is_some_and(BodyWriter::is_stalled)
+            {
+                stalled_upload = Some(MemoryReservation::for_existing(STALLED_UPLOAD_BYTES));
             }
             connection.poll_head(request.method, &mut scanned, cx)
         });
@@ -245,6 +256,7 @@ impl<B: RequestBody> ResponseBody<B> {
         Some(UpgradedConnection {
             stream: Box::new(connection.stream),
             buffer: connection.read_buffer,
+            socket: Some(connection.socket),
         })
     }
 

@@ -1,6 +1,7 @@
 //! The HTTP client for backends. Like Go's client, it follows redirects and replays a request that was sent on a stale
 //! connection.
 
+mod assignment;
 pub mod attempt;
 mod backend_body;
 pub mod call_context;
@@ -23,6 +24,7 @@ mod transport_headers;
 mod tests;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -31,6 +33,7 @@ use hyper::body::Body as _;
 use krakend_connect::ForwardProxies;
 use tokio::sync::oneshot;
 
+pub use assignment::HostAssignment;
 pub use backend_body::{BackendBody, BodyError, BodyObserver, is_gzip};
 pub use call_error::{
     BackendCallError, PayloadTooLargeError, RejectionError, attribute_to_client, client_message,
@@ -44,6 +47,7 @@ pub use pool::{ConnectionPool, ConnectionReuse, HttpExchangeError, RequestBody};
 pub use redirect::RequestHop;
 
 use self::outgoing::OutgoingBody;
+use self::pool::ConnectOptions;
 use self::redirect::MAX_REQUESTS;
 use self::request_head::RequestHead;
 use self::transport_headers::TransportHeaders;
@@ -76,6 +80,7 @@ struct HttpClientState {
     pool: ConnectionPool<OutgoingBody>,
     transport: TransportConfig,
     tls_file_stamps: FileChangeStamps,
+    tls_description: Arc<str>,
     proxies: Arc<ForwardProxies>,
 }
 
@@ -90,6 +95,7 @@ impl HttpClientState {
         HttpClientState {
             pool,
             transport: transport.clone(),
+            tls_description: format!("{:?}{tls_file_stamps:?}", transport.tls).into(),
             tls_file_stamps,
             proxies,
         }
@@ -133,9 +139,9 @@ impl HttpClient {
         self.state.transport.dns_max_age
     }
 
-    /// Identifies the versions of the `client_tls` files that this client uses.
-    pub fn tls_files(&self) -> &FileChangeStamps {
-        &self.state.tls_file_stamps
+    /// A text that is equal for clients with the same `client_tls` and the same versions of its files.
+    pub fn tls_description(&self) -> Arc<str> {
+        self.state.tls_description.clone()
     }
 
     /// Returns a clone of this client whose requests go to `interceptor`.
@@ -166,7 +172,8 @@ impl HttpClient {
     ) -> Result<Response<BackendBody>, BackendCallError> {
         match &self.interceptor {
             Some(interceptor) => interceptor.send(hop, body).await,
-            None => self.send(hop, body).await,
+            None if hop.assignment.is_some() => Box::pin(self.send_assigned(hop, body)).await,
+            None => self.send(hop, body, None).await,
         }
     }
 
@@ -174,6 +181,7 @@ impl HttpClient {
         &self,
         hop: &RequestHop,
         mut body: ClientBody,
+        waits_for_client: Option<&Arc<AtomicBool>>,
     ) -> Result<Response<BackendBody>, BackendCallError> {
         let is_repeatable = body.is_none() && (hop.method.is_safe() || hop.is_read_only);
         let added = TransportHeaders::new(&self.state, hop, !body.is_none());
@@ -183,19 +191,27 @@ impl HttpClient {
             headers: &hop.headers,
             overrides: &added.overrides,
         };
+        let options = ConnectOptions {
+            preferred_address: hop.preferred_address,
+            deadline: hop
+                .assignment
+                .as_ref()
+                .and_then(|assignment| assignment.connect_deadline),
+        };
         let mut reuse = ConnectionReuse::Pooled;
         let mut response = loop {
             let mut body = OutgoingBody {
                 body: std::mem::replace(&mut body, ClientBody::Empty),
                 sent: None,
+                waits_for_client: waits_for_client.cloned(),
             };
             let pool = &self.state.pool;
             let result = match self.state.transport.response_header_timeout {
-                None => pool.send(&head, body, hop.preferred_address, reuse).await,
+                None => pool.send(&head, body, options, reuse).await,
                 Some(timeout) => {
                     let (sent, was_sent) = oneshot::channel();
                     body.sent = Some(sent);
-                    let sending = Box::pin(pool.send(&head, body, hop.preferred_address, reuse));
+                    let sending = Box::pin(pool.send(&head, body, options, reuse));
                     Box::pin(with_header_timeout(sending, was_sent, timeout)).await?
                 }
             };

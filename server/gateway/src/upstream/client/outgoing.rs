@@ -2,6 +2,8 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -15,6 +17,8 @@ use crate::upstream::client::ClientBody;
 pub struct OutgoingBody {
     pub body: ClientBody,
     pub sent: Option<oneshot::Sender<()>>,
+    /// Set while the client's next data is awaited, or once its body has failed.
+    pub waits_for_client: Option<Arc<AtomicBool>>,
 }
 
 impl Body for OutgoingBody {
@@ -25,7 +29,12 @@ impl Body for OutgoingBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        Pin::new(&mut self.body).poll_frame(cx)
+        let polled = Pin::new(&mut self.body).poll_frame(cx);
+        if let Some(flag) = &self.waits_for_client {
+            let is_waiting = matches!(polled, Poll::Pending | Poll::Ready(Some(Err(_))));
+            flag.store(is_waiting, Ordering::Relaxed);
+        }
+        polled
     }
 
     fn is_end_stream(&self) -> bool {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::uri::{Authority, Scheme};
-use http::{HeaderValue, Request, Response, Uri};
+use http::{HeaderValue, Response, Uri};
 use hyper::body::Body;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
@@ -84,6 +84,14 @@ pub enum ConnectionReuse {
     New,
 }
 
+/// Where a request's connection leads, and how long a new one may take.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ConnectOptions {
+    /// Takes the request if it is one of the host's addresses.
+    pub preferred_address: Option<IpAddr>,
+    pub deadline: Option<tokio::time::Instant>,
+}
+
 /// Sends HTTP/1.1 requests to other servers, and reuses the connections.
 pub struct ConnectionPool<B: RequestBody> {
     pub(super) connector: BackendConnector,
@@ -149,17 +157,18 @@ impl<B: RequestBody> ConnectionPool<B> {
     /// sent, another one is used.
     pub async fn request(
         &self,
-        request: Request<B>,
+        parts: &http::request::Parts,
+        body: B,
         reuse: ConnectionReuse,
     ) -> Result<Response<ResponseBody<B>>, HttpExchangeError> {
-        let (parts, body) = request.into_parts();
         let head = RequestHead {
             method: &parts.method,
             uri: &parts.uri,
             headers: &parts.headers,
             overrides: &[],
         };
-        self.send(&head, body, None, reuse).await
+        self.send(&head, body, ConnectOptions::default(), reuse)
+            .await
     }
 
     /// Like [`Self::request`]. The addresses of a name take turns, unless one of them is preferred.
@@ -167,7 +176,7 @@ impl<B: RequestBody> ConnectionPool<B> {
         &self,
         head: &RequestHead<'_>,
         mut body: B,
-        preferred_address: Option<IpAddr>,
+        options: ConnectOptions,
         reuse: ConnectionReuse,
     ) -> Result<Response<ResponseBody<B>>, HttpExchangeError> {
         let uri = head.uri;
@@ -185,7 +194,7 @@ impl<B: RequestBody> ConnectionPool<B> {
         if let Some(destination) = destination {
             let chosen = self
                 .connector
-                .choose_address(destination, preferred_address)
+                .choose_address(destination, options.preferred_address)
                 .await;
             address = Some(chosen.map_err(|cause| connect_error(uri, cause.into()))?);
         }
@@ -205,7 +214,7 @@ impl<B: RequestBody> ConnectionPool<B> {
                         authority: authority.clone(),
                         address: address.clone(),
                     };
-                    Box::pin(self.connect(uri, origin, shard)).await?
+                    Box::pin(self.connect(uri, origin, shard, options.deadline)).await?
                 }
             };
             match connection.send(head, body).await {
@@ -232,9 +241,11 @@ impl<B: RequestBody> ConnectionPool<B> {
         uri: &Uri,
         mut origin: BackendOrigin,
         shard: &Arc<PoolShard<B>>,
+        deadline: Option<tokio::time::Instant>,
     ) -> Result<Box<BackendConnection<B>>, HttpExchangeError> {
         let host = host(uri).ok_or_else(|| HttpExchangeError::NoAddress(uri.clone()))?;
-        let stream = self.connector.connect(uri, origin.address.as_mut()).await;
+        let connector = self.connector.with_tcp_deadline(deadline);
+        let stream = connector.connect(uri, origin.address.as_mut()).await;
         let stream = stream.map_err(|cause| connect_error(uri, cause))?;
         let shard = Arc::downgrade(shard);
         Ok(Box::new(BackendConnection::new(
@@ -382,7 +393,7 @@ async fn run_reaper<B: RequestBody>(mut guard: IdleReaperGuard<B>) {
         let shortages = open_files::shortage_count();
         tokio::time::sleep(REAP_INTERVAL).await;
         let shard = guard.0.upgrade();
-        if open_files::shortage_count() != shortages {
+        if open_files::shortage_count() != shortages || open_files::are_sockets_scarce() {
             shard.iter().for_each(|shard| shard.close_all());
         }
         if !shard.is_some_and(|shard| shard.reap_idle()) {

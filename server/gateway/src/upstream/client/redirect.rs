@@ -7,7 +7,7 @@ use http::{Method, StatusCode, Uri};
 use percent_encoding::{AsciiSet, percent_encode};
 use url::Url;
 
-use super::BackendCallError;
+use super::{BackendCallError, HostAssignment};
 
 /// The maximum number of requests in one backend call, including those that follow redirects.
 pub const MAX_REQUESTS: usize = 10;
@@ -38,6 +38,8 @@ pub struct RequestHop {
     pub headers: HeaderMap,
     /// Takes the request if it is one of the host's addresses.
     pub preferred_address: Option<IpAddr>,
+    /// `None` unless a balancer has chosen the host.
+    pub assignment: Option<HostAssignment>,
     /// Whether the request may be replayed whatever its method.
     pub is_read_only: bool,
 }
@@ -70,6 +72,7 @@ impl RequestHop {
             uri,
             headers,
             preferred_address: None,
+            assignment: None,
             is_read_only: false,
         }
     }
@@ -159,6 +162,7 @@ mod tests {
         let uri: Uri = from.parse().expect("an address");
         let hop = RequestHop {
             preferred_address: None,
+            assignment: None,
             is_read_only: false,
             method: Method::POST,
             uri: uri.clone(),

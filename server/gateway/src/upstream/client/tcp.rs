@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::config::TransportConfig;
 use crate::protocol::send_buffer;
@@ -24,6 +24,7 @@ pub struct ResolvedAddress {
 pub struct TcpDialer {
     timeout: Option<Duration>,
     keep_alive: Option<Duration>,
+    pub deadline: Option<Instant>,
 }
 
 impl TcpDialer {
@@ -31,12 +32,14 @@ impl TcpDialer {
         Self {
             timeout: transport.dialer_timeout,
             keep_alive: transport.dialer_keep_alive,
+            deadline: None,
         }
     }
 
     pub async fn connect(self, address: SocketAddr) -> io::Result<TcpStream> {
         let connecting = TcpStream::connect(address);
-        let stream = match self.timeout {
+        let remaining = self.deadline.map(|deadline| deadline - Instant::now());
+        let stream = match self.timeout.into_iter().chain(remaining).min() {
             Some(limit) => timeout(limit, connecting).await??,
             None => connecting.await?,
         };

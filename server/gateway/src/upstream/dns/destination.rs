@@ -201,6 +201,7 @@ impl RotationState {
 fn replace_if_changed(list: &mut Arc<[IpAddr]>, addresses: BTreeSet<IpAddr>) {
     if !list.iter().eq(&addresses) {
         *list = addresses.into_iter().collect();
+        super::announce_change();
     }
 }
 

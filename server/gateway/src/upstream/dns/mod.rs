@@ -11,6 +11,7 @@ mod srv;
 mod system;
 
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 
@@ -29,6 +30,7 @@ const MAX_NAMES: usize = 10_000;
 
 const DEFAULT_MAX_STALE: Duration = Duration::from_hours(24);
 
+static GENERATION: AtomicU64 = AtomicU64::new(0);
 static MAX_STALE: OnceLock<Duration> = OnceLock::new();
 static NAMES: LazyLock<Cache<String, Arc<CachedName<IpAddr>>>> =
     LazyLock::new(|| Cache::new(MAX_NAMES));
@@ -54,6 +56,15 @@ pub fn set_max_stale(max_stale: Duration) {
 
 fn max_stale() -> Duration {
     MAX_STALE.get().copied().unwrap_or(DEFAULT_MAX_STALE)
+}
+
+/// Increases whenever the addresses of any name may have changed.
+pub fn generation() -> u64 {
+    GENERATION.load(Ordering::Acquire)
+}
+
+fn announce_change() {
+    GENERATION.fetch_add(1, Ordering::Release);
 }
 
 /// The names whose last known records are in use, the oldest first.

@@ -65,6 +65,7 @@ impl<T> NameState<T> {
         let is_expired = self.resolved_at.is_some_and(|time| now - time >= lifetime);
         if is_expired && !self.records.is_empty() {
             self.records = Arc::default();
+            super::announce_change();
         }
     }
 
@@ -92,6 +93,7 @@ impl<T> NameState<T> {
 
     pub fn record_success(&mut self, records: Vec<T>, now: Instant) {
         self.records = records.into();
+        super::announce_change();
         self.resolved_at = Some(now);
         self.checked_at = Some(now);
         self.failure = None;

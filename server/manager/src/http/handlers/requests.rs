@@ -277,6 +277,8 @@ fn call_title(call: &BackendCall) -> String {
         (Some(FailureKind::Reset), _) => "connection broke",
         (Some(FailureKind::Undecodable), _) => "undecodable response",
         (Some(FailureKind::BreakerOpen), _) => "circuit breaker open",
+        (Some(FailureKind::Shed), _) => "shed, because it holds too many requests",
+        (Some(FailureKind::ConcurrencyLimit), _) => "at its concurrency limit",
         (Some(FailureKind::Other), _) => "failed",
         (None, _) => "slow",
     };

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::{HeaderMap, Method, StatusCode};
 use http_body_util::{BodyExt, Limited};
-use krakend_gateway::{Engine, NO_ROUTE, RouteTable};
+use krakend_gateway::{Engine, NO_ROUTE, Router};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use difference::{CapturedResponse, difference};
@@ -103,7 +103,7 @@ impl ShadowComparison {
         &self,
         parts: &Parts,
         peer: SocketAddr,
-        routes: Option<&RouteTable>,
+        routes: Option<&Router>,
     ) -> Option<KrakendResponseSender> {
         if parts.method != Method::GET || rand::random_range(0..100) >= self.percent {
             return None;

@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::ACCEPT;
+use http::request::Parts;
+use http::uri::Authority;
 use http::{Request, Response, StatusCode, Uri};
 use http_body_util::{Either, Empty};
 use krakend_gateway::{
     ClientIpRules, ConnectionPool, ConnectionReuse, HttpExchangeError, IncomingBody, PathGuard,
-    ResponseBody, RouteTable, TokenScreen,
+    ProxiedRoutes, ResponseBody, Router, TokenScreen,
 };
 use tokio::sync::Notify;
 
@@ -35,6 +37,8 @@ pub(crate) struct KrakendInstance {
     /// The configuration file that the process was started with.
     pub(crate) file: PathBuf,
     pub(crate) port: u16,
+    /// The address and `port`, as the URLs of forwarded requests have them.
+    pub(crate) authority: Authority,
     /// The process's other ports, in the order in which they were assigned when its file was rendered.
     pub(crate) ports: Vec<u16>,
     pub(crate) digest: [u8; 32],
@@ -42,7 +46,7 @@ pub(crate) struct KrakendInstance {
     pub(crate) version: String,
     /// The content of `file` as it was written.
     pub(crate) rendered: Vec<u8>,
-    pub(crate) routes: Option<RouteTable>,
+    pub(crate) routes: Option<ProxiedRoutes>,
     pub(crate) path_guard: Option<PathGuard>,
     pub(crate) token_screen: Option<TokenScreen>,
     pub(crate) client_ip_rules: ClientIpRules,
@@ -81,12 +85,17 @@ impl Default for InstanceActivity {
 }
 
 impl KrakendInstance {
+    pub(crate) fn router(&self) -> Option<&Router> {
+        self.routes.as_ref().map(|routes| &routes.router)
+    }
+
     pub(crate) async fn send(
         &self,
-        request: Request<UpstreamRequestBody>,
+        head: &Parts,
+        body: UpstreamRequestBody,
         reuse: ConnectionReuse,
     ) -> Result<Response<ResponseBody<UpstreamRequestBody>>, HttpExchangeError> {
-        let response = self.activity.connections.request(request, reuse).await?;
+        let response = self.activity.connections.request(head, body, reuse).await?;
         // Reading first keeps the cache line shared between cores.
         if !self.activity.has_responded.load(Ordering::Relaxed) {
             self.activity.has_responded.store(true, Ordering::Relaxed);
@@ -154,11 +163,14 @@ impl KrakendInstance {
     ) -> Option<Response<ResponseBody<UpstreamRequestBody>>> {
         let uri: Uri = format!("http://127.0.0.1:{port}{path}").parse().ok()?;
         let request = Request::get(uri).header(ACCEPT, accept);
-        let request = request.body(Either::Right(Empty::new())).ok()?;
-        tokio::time::timeout(PROBE_TIMEOUT, self.send(request, ConnectionReuse::Pooled))
-            .await
-            .ok()?
-            .ok()
+        let (head, body) = request.body(Either::Right(Empty::new())).ok()?.into_parts();
+        tokio::time::timeout(
+            PROBE_TIMEOUT,
+            self.send(&head, body, ConnectionReuse::Pooled),
+        )
+        .await
+        .ok()?
+        .ok()
     }
 }
 

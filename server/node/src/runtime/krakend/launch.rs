@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use http::uri::Authority;
 use krakend_bundle::{SpecRequest, TestSpec};
-use krakend_gateway::RouteTable;
-use krakend_gateway::samples::RequestSampler;
+use krakend_gateway::{Admission, GatewayStatistics, ProxiedRoutes};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use tokio_util::sync::CancellationToken;
@@ -40,7 +40,8 @@ pub(crate) struct KrakendLauncher {
     pub(crate) work_dir: PathBuf,
     pub(crate) health_timeout: Duration,
     pub(crate) cancel: CancellationToken,
-    sampler: Arc<RequestSampler>,
+    statistics: Arc<GatewayStatistics>,
+    admission: Arc<Admission>,
     launch_count: AtomicU64,
 }
 
@@ -57,7 +58,8 @@ impl KrakendLauncher {
         work_dir: PathBuf,
         health_timeout: Duration,
         cancel: CancellationToken,
-        sampler: Arc<RequestSampler>,
+        statistics: Arc<GatewayStatistics>,
+        admission: Arc<Admission>,
     ) -> Self {
         Self {
             binary_path: binary.path,
@@ -65,7 +67,8 @@ impl KrakendLauncher {
             work_dir,
             health_timeout,
             cancel,
-            sampler,
+            statistics,
+            admission,
             launch_count: AtomicU64::new(0),
         }
     }
@@ -180,7 +183,11 @@ impl KrakendLauncher {
         let file = self.work_dir.join(format!("gateway-{number}.json"));
         let upload_timeouts = UploadTimeouts::new(document);
         let errors = source.map(|_| {
-            BackendErrorReader::new(document, self.sampler.clone(), upload_timeouts.clone())
+            BackendErrorReader::new(
+                document,
+                self.statistics.sampler().clone(),
+                upload_timeouts.clone(),
+            )
         });
         let process = GatewayProcess::spawn(
             binary,
@@ -195,11 +202,13 @@ impl KrakendLauncher {
             process,
             file: file.clone(),
             port,
+            authority: Authority::try_from(format!("127.0.0.1:{port}"))
+                .map_err(|error| io("addressing the gateway")(std::io::Error::other(error)))?,
             ports,
             digest: Sha256::digest(&rendered.bytes).into(),
             version: binary.version.clone(),
             rendered: rendered.bytes,
-            routes: source.and_then(routes_of),
+            routes: source.and_then(|source| self.routes_of(source)),
             path_guard: source.and_then(krakend_gateway::PathGuard::for_document),
             token_screen: source.and_then(krakend_gateway::TokenScreen::for_document),
             client_ip_rules: document.client_ip_rules(),
@@ -219,6 +228,16 @@ impl KrakendLauncher {
                 Err(error)
             }
         }
+    }
+
+    /// Parses the routes by which requests are counted. If KrakenD accepts a configuration that our parser rejects, it is still
+    /// served, but requests are not attributed to endpoints.
+    fn routes_of(&self, source: &[u8]) -> Option<ProxiedRoutes> {
+        let routes = ProxiedRoutes::for_document(source, &self.statistics, &self.admission);
+        if routes.is_none() {
+            tracing::warn!(target: "gateway", "requests cannot be told apart by endpoint; `krakend-node check` says why");
+        }
+        routes
     }
 
     async fn wait_until_healthy(&self, instance: &KrakendInstance) -> Result<(), LaunchError> {
@@ -284,16 +303,6 @@ fn not_healthy(instance: &KrakendInstance, reason: String) -> ApplyError {
         reason,
         last_lines: instance.process.output.without_trace(),
     }
-}
-
-/// Parses the routes by which requests are counted. If KrakenD accepts a configuration that our parser rejects, it is still
-/// served, but requests are not attributed to endpoints.
-fn routes_of(source: &[u8]) -> Option<RouteTable> {
-    let routes = krakend_gateway::parse_routes(source);
-    if routes.is_none() {
-        tracing::warn!(target: "gateway", "requests cannot be told apart by endpoint; `krakend-node check` says why");
-    }
-    routes
 }
 
 /// Returns `count` loopback ports that are free at the time of the call.

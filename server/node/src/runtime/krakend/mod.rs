@@ -87,7 +87,8 @@ impl KrakendGateway {
             options.work_dir.clone(),
             options.krakend_health_timeout,
             cancel.clone(),
-            proxy.0.statistics.sampler().clone(),
+            proxy.0.statistics.clone(),
+            proxy.0.admission.clone(),
         );
         let supervisor = KrakendSupervisor::new(
             Arc::clone(&proxy.0),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use krakend_gateway::{AccessStore, GatewayStatistics};
+use krakend_gateway::{AccessStore, Admission, GatewayStatistics};
 use parking_lot::{Mutex, RwLock};
 
 use super::compare::ShadowComparison;
@@ -14,6 +14,7 @@ pub(crate) struct FrontProxyState {
     current: RwLock<Option<Arc<KrakendInstance>>>,
     pub(crate) statistics: Arc<GatewayStatistics>,
     pub(crate) access: Arc<AccessStore>,
+    pub(crate) admission: Arc<Admission>,
     configured: AtomicBool,
     draining: AtomicBool,
     /// Lets requests skip the `comparison` lock in the usual case that no comparison is running.
@@ -22,11 +23,16 @@ pub(crate) struct FrontProxyState {
 }
 
 impl FrontProxyState {
-    pub(crate) fn new(statistics: Arc<GatewayStatistics>, access: Arc<AccessStore>) -> Self {
+    pub(crate) fn new(
+        statistics: Arc<GatewayStatistics>,
+        access: Arc<AccessStore>,
+        admission: Arc<Admission>,
+    ) -> Self {
         Self {
             current: RwLock::new(None),
             statistics,
             access,
+            admission,
             configured: AtomicBool::new(false),
             draining: AtomicBool::new(false),
             is_comparing: AtomicBool::new(false),
@@ -72,8 +78,8 @@ impl FrontProxyState {
         self.configured.store(true, Ordering::SeqCst);
         self.set_comparison(None);
         let previous = self.current();
-        let previous = previous.as_ref().and_then(|old| old.routes.as_ref());
-        if let (Some(old), Some(new)) = (previous, next.routes.as_ref()) {
+        let previous = previous.as_ref().and_then(|old| old.router());
+        if let (Some(old), Some(new)) = (previous, next.router()) {
             self.statistics.replace_routes(old, new);
         }
         self.current.write().replace(next)

@@ -8,6 +8,7 @@ mod remote;
 mod set;
 mod sign;
 mod source;
+mod verified;
 mod verify;
 
 #[cfg(test)]

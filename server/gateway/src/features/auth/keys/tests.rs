@@ -43,12 +43,12 @@ fn the_tokens_of_the_rfcs_verify_with_their_own_keys_and_algorithms_alone() {
             let key = public_key(&other["key"]);
             for name in ALGORITHMS {
                 let algorithm = JwsAlgorithm::from_name(name).unwrap();
-                if key.verify(algorithm, signed.as_bytes(), &signature) {
+                if key.verify_cached(algorithm, signed.as_bytes(), &signature) {
                     verified.push((example["source"].clone(), other["source"].clone(), name));
                 }
                 let changed = signed.replacen('.', "A.", 1);
-                assert!(!key.verify(algorithm, changed.as_bytes(), &signature));
-                assert!(!key.verify(algorithm, signed.as_bytes(), b""));
+                assert!(!key.verify_cached(algorithm, changed.as_bytes(), &signature));
+                assert!(!key.verify_cached(algorithm, signed.as_bytes(), b""));
             }
         }
     }

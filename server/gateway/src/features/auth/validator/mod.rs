@@ -226,7 +226,7 @@ impl JwtValidator {
         let key = keys.verifying_key(strategy, &key_id).await;
         wait.end();
         let key = key.ok_or_else(|| TokenError::UnknownKey(key_id.into_owned()))?;
-        if !key.verify(settings.algorithm, token.signing_input, &token.signature) {
+        if !key.verify_cached(settings.algorithm, token.signing_input, &token.signature) {
             return Err(TokenError::Signature);
         }
         let claims = token.claims()?;

@@ -295,7 +295,7 @@ mod tests {
             headers,
             body: ClientBody::Empty,
             url: url.parse().ok(),
-            preferred_address: None,
+            assignment: None,
             deadline: tokio::time::Instant::now(),
             progress: None,
             trace: None,

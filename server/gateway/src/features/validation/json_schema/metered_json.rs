@@ -1,4 +1,4 @@
-//! A JSON representation that bounds the validator's time and memory.
+//! Validates a body's text in place, and bounds the validator's time and memory.
 //!
 //! A recursive `oneOf` can take time exponential in a body's depth. The validator also collects the errors of every branch before
 //! it returns the first, and copies the failing value into each. So the limits are checked each time the validator enters a nested
@@ -10,7 +10,7 @@ use std::iter::Map;
 use std::panic::resume_unwind;
 
 use jsonschema::JsonType;
-use jsonschema::json::{Array, Json, Node, NodeIdentity, Object, SerdeJson};
+use jsonschema::json::{Array, Json, JsonText, JsonTextNode, Node, NodeIdentity, Object};
 use serde_json::Value;
 
 use crate::base::interrupt::{self, checkpoint};
@@ -35,9 +35,12 @@ impl Drop for ErrorBytesBudgetGuard {
 }
 
 /// Returns `None` if the errors that `collect` finds in `body` take too much memory.
-pub(super) fn with_error_limit<T>(body: &Value, collect: impl FnOnce() -> T) -> Option<T> {
+pub(super) fn with_error_limit<T>(
+    body: JsonTextNode<'_>,
+    collect: impl FnOnce() -> T,
+) -> Option<T> {
     let _guard = ErrorBytesBudgetGuard;
-    ERROR_BYTES_LEFT.set(Some(MAX_ERROR_BYTES + size_of_copy(body)));
+    ERROR_BYTES_LEFT.set(Some(MAX_ERROR_BYTES + size_of_copy(&body.to_value())));
     interrupt::catch::<TooManyErrors, T>(collect).ok()
 }
 
@@ -70,47 +73,54 @@ pub(super) struct MeteredJson;
 #[derive(Clone, Copy)]
 pub(super) struct MeteredNode<T>(T);
 
-type ValueNode<'a> = MeteredNode<&'a Value>;
-type ObjectMembers = serde_json::Map<String, Value>;
+type ValueNode<'a> = MeteredNode<JsonTextNode<'a>>;
+type TextObject<'a> = <JsonTextNode<'a> as Node<'a, JsonText>>::Object;
+type TextArray<'a> = <JsonTextNode<'a> as Node<'a, JsonText>>::Array;
+type MemberName<'a> = <TextObject<'a> as Object<'a, JsonText>>::MemberName;
 
-pub(super) fn node(value: &Value) -> ValueNode<'_> {
+pub(super) fn node(value: JsonTextNode<'_>) -> ValueNode<'_> {
     checkpoint();
     MeteredNode(value)
 }
 
 impl Json for MeteredJson {
     type Node<'a> = ValueNode<'a>;
-    type PreparedKey = String;
-    type StringBuffer = ();
+    type PreparedKey = <JsonText as Json>::PreparedKey;
+    type StringBuffer = <JsonText as Json>::StringBuffer;
 
-    const KEYS_PER_LOOKUP: usize = SerdeJson::KEYS_PER_LOOKUP;
-    const SORTED_MEMBERS: bool = SerdeJson::SORTED_MEMBERS;
+    const KEYS_PER_LOOKUP: usize = JsonText::KEYS_PER_LOOKUP;
+    const MEMBERS_PER_PROPERTY: usize = JsonText::MEMBERS_PER_PROPERTY;
+    const SORTED_MEMBERS: bool = JsonText::SORTED_MEMBERS;
     const ACYCLIC: bool = true;
 
-    fn prepare_key(key: &str) -> String {
-        key.to_owned()
+    fn prepare_key(key: &str) -> Self::PreparedKey {
+        JsonText::prepare_key(key)
     }
 
-    fn with_string_node<T>(buffer: &mut (), text: &str, f: impl FnOnce(ValueNode<'_>) -> T) -> T {
-        SerdeJson::with_string_node(buffer, text, |it| f(node(it)))
+    fn with_string_node<T>(
+        buffer: &mut Self::StringBuffer,
+        text: &str,
+        f: impl FnOnce(ValueNode<'_>) -> T,
+    ) -> T {
+        JsonText::with_string_node(buffer, text, |string| f(node(string)))
     }
 }
 
 impl<'a> Node<'a, MeteredJson> for ValueNode<'a> {
-    type Object = MeteredNode<&'a ObjectMembers>;
-    type Array = MeteredNode<&'a [Value]>;
-    type Number = &'a serde_json::Number;
+    type Object = MeteredNode<TextObject<'a>>;
+    type Array = MeteredNode<TextArray<'a>>;
+    type Number = <JsonTextNode<'a> as Node<'a, JsonText>>::Number;
 
     fn as_object(&self) -> Option<Self::Object> {
         self.0.as_object().map(MeteredNode)
     }
 
     fn as_array(&self) -> Option<Self::Array> {
-        self.0.as_array().map(|it| MeteredNode(it.as_slice()))
+        self.0.as_array().map(MeteredNode)
     }
 
     fn as_string(&self) -> Option<Cow<'a, str>> {
-        self.0.as_str().map(Cow::Borrowed)
+        self.0.as_string()
     }
 
     fn as_number(&self) -> Option<Self::Number> {
@@ -118,11 +128,15 @@ impl<'a> Node<'a, MeteredJson> for ValueNode<'a> {
     }
 
     fn as_boolean(&self) -> Option<bool> {
-        self.0.as_bool()
+        self.0.as_boolean()
     }
 
     fn is_null(&self) -> bool {
         self.0.is_null()
+    }
+
+    fn is_number(&self) -> bool {
+        self.0.is_number()
     }
 
     fn json_type(&self) -> JsonType {
@@ -140,8 +154,9 @@ impl<'a> Node<'a, MeteredJson> for ValueNode<'a> {
     /// The validator calls this for each error.
     fn to_value(&self) -> Cow<'a, Value> {
         checkpoint();
-        count_error(self.0);
-        Cow::Borrowed(self.0)
+        let value = self.0.to_value();
+        count_error(&value);
+        value
     }
 
     fn identity(&self) -> Option<NodeIdentity> {
@@ -149,35 +164,42 @@ impl<'a> Node<'a, MeteredJson> for ValueNode<'a> {
     }
 }
 
-impl<'a> Object<'a, MeteredJson> for MeteredNode<&'a ObjectMembers> {
+impl<'a> Object<'a, MeteredJson> for MeteredNode<TextObject<'a>> {
     type Node = ValueNode<'a>;
-    type MemberName = &'a str;
-    type MembersIter =
-        Map<serde_json::map::Iter<'a>, fn((&'a String, &'a Value)) -> (&'a str, ValueNode<'a>)>;
+    type MemberName = MemberName<'a>;
+    type MembersIter = Map<
+        <TextObject<'a> as Object<'a, JsonText>>::MembersIter,
+        fn((MemberName<'a>, JsonTextNode<'a>)) -> (MemberName<'a>, ValueNode<'a>),
+    >;
 
     fn len(&self) -> usize {
         self.0.len()
     }
 
-    fn get(&self, key: &String) -> Option<Self::Node> {
-        self.0.get(key).map(node)
+    fn get(&self, key: &<JsonText as Json>::PreparedKey) -> Option<Self::Node> {
+        // A lookup scans the members, also if it finds none.
+        checkpoint();
+        self.0.get(key).map(MeteredNode)
     }
 
     fn members(&self) -> Self::MembersIter {
-        self.0.iter().map(|(name, value)| (name, node(value)))
+        self.0.members().map(|(name, value)| (name, node(value)))
     }
 }
 
-impl<'a> Array<'a, MeteredJson> for MeteredNode<&'a [Value]> {
+impl<'a> Array<'a, MeteredJson> for MeteredNode<TextArray<'a>> {
     type Node = ValueNode<'a>;
-    type ElementsIter = Map<std::slice::Iter<'a, Value>, fn(&'a Value) -> ValueNode<'a>>;
+    type ElementsIter = Map<
+        <TextArray<'a> as Array<'a, JsonText>>::ElementsIter,
+        fn(JsonTextNode<'a>) -> ValueNode<'a>,
+    >;
 
     fn len(&self) -> usize {
         self.0.len()
     }
 
     fn elements(&self) -> Self::ElementsIter {
-        self.0.iter().map(node)
+        self.0.elements().map(node)
     }
 
     fn is_unique(&self) -> bool {

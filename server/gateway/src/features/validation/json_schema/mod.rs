@@ -11,6 +11,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::StatusCode;
 use jsonschema::error::{TypeKind, ValidationErrorKind as ErrorKind};
+use jsonschema::json::{JsonText, JsonTextNode};
 use jsonschema::{PatternOptions, PatternSyntax, Registry, ValidationError, Validator};
 use serde_json::{Value, json};
 
@@ -130,16 +131,27 @@ impl CompiledSchema {
         if body.is_empty() {
             return Some("could not validate an empty body".to_owned());
         }
-        let body = match crate::base::json::decode_lossy::<Value>(body) {
-            Ok(body) => body,
+        if let Ok(document) = JsonText::parse(body) {
+            return self.violations(document.root());
+        }
+        // Go accepts invalid UTF-8 in strings.
+        let repaired = match crate::base::json::decode_lossy::<Value>(body) {
+            Ok(value) => value.to_string(),
             Err(error) => return Some(error.to_string()),
         };
-        if self.validator.is_valid(node(&body)) {
+        match JsonText::parse(repaired.as_bytes()) {
+            Ok(document) => self.violations(document.root()),
+            Err(error) => Some(error.to_string()),
+        }
+    }
+
+    fn violations(&self, body: JsonTextNode<'_>) -> Option<String> {
+        if self.validator.is_valid(node(body)) {
             return None;
         }
-        let all = || self.format_errors(self.validator.iter_errors(node(&body)));
-        let first = || self.format_errors(self.validator.validate(node(&body)).err());
-        let message = with_error_limit(&body, all).or_else(|| with_error_limit(&body, first));
+        let all = || self.format_errors(self.validator.iter_errors(node(body)));
+        let first = || self.format_errors(self.validator.validate(node(body)).err());
+        let message = with_error_limit(body, all).or_else(|| with_error_limit(body, first));
         Some(message.unwrap_or_else(|| "- at '': too many errors to list".to_owned()))
     }
 

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::request::Parts;
+use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
 use http_body_util::{Either, Empty, Full};
 use hyper::body::Body;
@@ -46,21 +47,34 @@ async fn forward(
     let instance = in_flight.instance();
     let (mut parts, body) = request.into_parts();
     let client = instance.client_ip_rules.resolve(&parts.headers, peer);
-    let mut tracker = RequestTracker::begin(&state.statistics, Some(instance), &parts, client);
+    let routes = instance.routes.as_ref();
+    let endpoint =
+        routes.and_then(|routes| routes.endpoint(parts.method.as_str(), parts.uri.path()));
+    let mut tracker =
+        RequestTracker::begin(&state.statistics, Some(instance), endpoint, &parts, client);
     // Respond to `OPTIONS *` directly, as Go's server does. It is about the server itself (RFC 9110, 9.3.7), and its target
     // cannot be part of a URL.
     if parts.method == Method::OPTIONS && parts.uri.path() == "*" {
         tracker.set_status(StatusCode::OK);
         return Response::new(Either::Right(Full::default()));
     }
-    if let (Some(guard), Some(routes)) = (&instance.path_guard, &instance.routes)
+    if let (Some(guard), Some(routes)) = (&instance.path_guard, instance.router())
         && let Err(error) = guard.normalize(routes, &mut parts)
     {
         return local_response(&mut tracker, StatusCode::BAD_REQUEST, &error.to_string());
     }
+    if let Err(error) = tracker.admit(endpoint, &parts) {
+        let mut response = local_response(
+            &mut tracker,
+            StatusCode::SERVICE_UNAVAILABLE,
+            &error.to_string(),
+        );
+        error.add_headers(response.headers_mut(), parts.version);
+        return response;
+    }
     prepare_request(&mut parts.headers, client, instance.needs_forwarded_proto);
     if let Some(screen) = &instance.token_screen {
-        match screen.check(&state.access, instance.routes.as_ref(), &parts) {
+        match screen.check(&state.access, instance.router(), &parts) {
             Ok(watch) => tracker.revocation = watch,
             // A browser reads a 401 only with the CORS headers, which KrakenD adds to its own.
             Err(_) if parts.headers.contains_key(http::header::ORIGIN) => {
@@ -78,26 +92,32 @@ async fn forward(
     }
 
     let comparison = state.comparison().filter(|_| body.is_end_stream());
-    let comparison_sender =
-        comparison.and_then(|it| it.mirror(&parts, peer, instance.routes.as_ref()));
+    let comparison_sender = comparison.and_then(|it| it.mirror(&parts, peer, instance.router()));
 
-    let mut retry = body.is_end_stream().then(|| parts.clone());
-    let mut body: UpstreamRequestBody = if retry.is_some() {
-        Either::Right(Empty::new())
+    let has_body = !body.is_end_stream();
+    let mut body: UpstreamRequestBody = if has_body {
+        Either::Left(tracker.monitor_upload(instance, endpoint, body))
     } else {
-        Either::Left(tracker.monitor_upload(instance, &parts, body))
+        Either::Right(Empty::new())
     };
     let started = Instant::now();
     let mut reuse = ConnectionReuse::Pooled;
     loop {
-        let Some(upstream) = to_upstream(parts, body, in_flight.instance().port) else {
+        let Some(uri) = upstream_uri(&parts.uri, &in_flight.instance().authority) else {
             return local_response(
                 &mut tracker,
                 StatusCode::BAD_REQUEST,
                 "the request's target cannot be forwarded",
             );
         };
-        let error = match in_flight.instance().send(upstream, reuse).await {
+        parts.uri = uri;
+        let sending = in_flight.instance().send(&parts, body, reuse);
+        // Only an upload needs buffers that count.
+        let result = match &tracker.admitted {
+            Some(admitted) if has_body => Box::pin(admitted.scope(sending)).await,
+            _ => sending.await,
+        };
+        let error = match result {
             Ok(response) => return from_upstream(response, tracker, in_flight, comparison_sender),
             Err(error) => error,
         };
@@ -107,12 +127,14 @@ async fn forward(
                 || current.instance().port != port
                 || started.elapsed() < REPLAY_WINDOW
         };
-        match (retry.take(), state.begin_request().filter(is_worthwhile)) {
-            // A request without a body can be replayed. It goes to the current process, which may have changed since the last
-            // attempt.
-            (Some(retry_parts), Some(current)) if may_retry(&retry_parts, &error) => {
+        let is_replayable =
+            !has_body && reuse == ConnectionReuse::Pooled && may_retry(&parts, &error);
+        match state.begin_request().filter(is_worthwhile) {
+            // The replay goes to the current process, which may have changed since the last attempt.
+            Some(current) if is_replayable => {
                 reuse = ConnectionReuse::New;
-                (parts, body, in_flight) = (retry_parts, Either::Right(Empty::new()), current);
+                body = Either::Right(Empty::new());
+                in_flight = current;
             }
             _ => return error_response(&mut tracker, &error),
         }
@@ -124,17 +146,17 @@ fn may_retry(parts: &Parts, error: &HttpExchangeError) -> bool {
     error.is_unsent() || parts.method.is_safe()
 }
 
-fn to_upstream(
-    mut parts: Parts,
-    body: UpstreamRequestBody,
-    port: u16,
-) -> Option<Request<UpstreamRequestBody>> {
-    let target = parts.uri.path_and_query().map_or("/", |t| t.as_str());
-    parts.uri = format!("http://127.0.0.1:{port}{target}")
-        .parse::<Uri>()
-        .ok()?;
-    parts.version = Version::HTTP_11;
-    Some(Request::from_parts(parts, body))
+fn upstream_uri(uri: &Uri, authority: &Authority) -> Option<Uri> {
+    let mut parts = uri.clone().into_parts();
+    let target = parts
+        .path_and_query
+        .get_or_insert(PathAndQuery::from_static("/"));
+    if target == "*" {
+        return None;
+    }
+    parts.scheme = Some(Scheme::HTTP);
+    parts.authority = Some(authority.clone());
+    Uri::from_parts(parts).ok()
 }
 
 fn from_upstream(
@@ -177,7 +199,7 @@ fn unavailable(
     head: &Parts,
     peer: SocketAddr,
 ) -> Response<FrontProxyBody> {
-    let mut tracker = RequestTracker::begin(&state.statistics, None, head, peer.ip());
+    let mut tracker = RequestTracker::begin(&state.statistics, None, None, head, peer.ip());
     if state.is_configured() {
         tracker.set_rejection(RejectionReason::Restarting);
         retry_later(&mut tracker, "the gateway is restarting")

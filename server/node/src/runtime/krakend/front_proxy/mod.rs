@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use http::{Request, Response};
-use krakend_gateway::{AccessStore, GatewayStatistics, IncomingBody};
+use krakend_gateway::{AccessStore, Admission, GatewayStatistics, IncomingBody};
 
 use super::proxy_state::FrontProxyState;
 pub(crate) use request_tracker::FrontProxyBody;
@@ -22,8 +22,14 @@ pub(crate) use request_tracker::FrontProxyBody;
 pub(crate) struct FrontProxy(pub(super) Arc<FrontProxyState>);
 
 impl FrontProxy {
-    pub(crate) fn new(statistics: Arc<GatewayStatistics>, access: Arc<AccessStore>) -> Self {
-        Self(Arc::new(FrontProxyState::new(statistics, access)))
+    pub(crate) fn new(
+        statistics: Arc<GatewayStatistics>,
+        access: Arc<AccessStore>,
+        admission: Arc<Admission>,
+    ) -> Self {
+        Self(Arc::new(FrontProxyState::new(
+            statistics, access, admission,
+        )))
     }
 
     pub(crate) async fn handle(

@@ -12,8 +12,8 @@ use http_body_util::{Either, Full};
 use hyper::body::{Body, Frame, SizeHint};
 use krakend_gateway::samples::{BackendErrorSource, RejectionReason};
 use krakend_gateway::{
-    BodyError, GatewayStatistics, IncomingBody, NO_ROUTE, RequestRecorder, ResponseBody,
-    RevocationWatch, UploadMonitor, is_event_stream,
+    AdmittedRequest, BodyError, GatewayStatistics, IncomingBody, NO_ROUTE, ProxiedEndpoint,
+    RequestRecorder, ResponseBody, RevocationWatch, ShedError, UploadMonitor, is_event_stream,
 };
 
 use crate::runtime::krakend::compare::ResponseCapture;
@@ -34,60 +34,68 @@ pub(super) struct RequestTracker {
     stream_timeout: Option<Duration>,
     /// Cuts the response off when the request's token is revoked.
     pub(super) revocation: Option<Box<RevocationWatch>>,
+    pub(super) admitted: Option<AdmittedRequest>,
 }
 
 impl RequestTracker {
-    /// Starts tracking a request, whose endpoint is looked up in the routes of `instance`. Health checks are not counted.
+    /// Starts tracking a request to `endpoint`, which comes from the routes of `instance`. Health checks are not counted.
     pub(super) fn begin(
         statistics: &GatewayStatistics,
         instance: Option<&KrakendInstance>,
+        endpoint: Option<&ProxiedEndpoint>,
         head: &http::request::Parts,
         client: IpAddr,
     ) -> Self {
-        let (method, path) = (&head.method, head.uri.path());
-        let health_path = instance.map_or(Some("/__health"), |it| it.health_path.as_deref());
-        let routes = instance.and_then(|it| it.routes.as_ref());
-        let name = method.as_str();
+        let health_path = instance.map_or(Some("/__health"), |instance| {
+            instance.health_path.as_deref()
+        });
         let begin = || {
             let trace =
                 statistics
                     .sampler()
                     .begin_trace(head, client, BackendErrorSource::KrakendLog);
-            match routes.map(|it| it.counted_endpoint(name, path)) {
-                Some(Some(endpoint)) => statistics.begin_request(endpoint, name, trace),
-                Some(None) => {
-                    statistics.begin_request(&statistics.unrouted_label(name, path), name, trace)
-                }
-                None => statistics.begin_request(NO_ROUTE, name, trace),
+            match instance.and_then(|instance| instance.routes.as_ref()) {
+                Some(routes) => routes.begin_request(endpoint, head, trace),
+                None => statistics.begin_request(NO_ROUTE, head.method.as_str(), trace),
             }
         };
-        let mut recorder = (health_path != Some(path)).then(begin);
-        if let Some(recorder) = &mut recorder {
-            recorder.set_timeout(routes.and_then(|it| it.write_timeout()));
-        }
         Self {
-            recorder,
-            method: method.clone(),
-            stream_timeout: routes.and_then(|it| it.stream_timeout(name, path)),
+            recorder: (health_path != Some(head.uri.path())).then(begin),
+            method: head.method.clone(),
+            stream_timeout: endpoint.and_then(|endpoint| endpoint.stream_timeout),
             revocation: None,
+            admitted: None,
         }
+    }
+
+    /// Counts the request for its endpoint until the tracker is dropped, unless it is shed.
+    pub(super) fn admit(
+        &mut self,
+        endpoint: Option<&ProxiedEndpoint>,
+        head: &http::request::Parts,
+    ) -> Result<(), ShedError> {
+        if let (Some(recorder), Some(endpoint)) = (&mut self.recorder, endpoint) {
+            self.admitted = Some(endpoint.admission.admit(head, recorder)?);
+        }
+        Ok(())
     }
 
     /// Returns the body to forward, which notices if its client uses up the endpoint's timeout.
     pub(super) fn monitor_upload(
         &mut self,
         instance: &KrakendInstance,
-        head: &http::request::Parts,
+        endpoint: Option<&ProxiedEndpoint>,
         body: IncomingBody,
     ) -> IncomingBody {
-        let endpoint = (instance.routes.as_ref())
-            .filter(|_| body.may_stall())
-            .and_then(|it| it.endpoint_timeout(head.method.as_str(), head.uri.path()));
-        let (Some(recorder), Some((endpoint, timeout))) = (&mut self.recorder, endpoint) else {
+        let (Some(recorder), Some(endpoint)) = (&mut self.recorder, endpoint) else {
             return body;
         };
-        let listener = instance.upload_timeouts.listener(endpoint);
-        let (monitor, body) = UploadMonitor::start(body, timeout, Some(Box::new(listener)));
+        if !body.may_stall() {
+            return body;
+        }
+        let listener = instance.upload_timeouts.listener(&endpoint.pattern);
+        let (monitor, body) =
+            UploadMonitor::start(body, endpoint.timeout, Some(Box::new(listener)));
         recorder.set_upload(monitor);
         body
     }

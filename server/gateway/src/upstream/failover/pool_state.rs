@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use tokio::time::Instant;
 
-use crate::features::failover::FailoverOptions;
+use super::FailoverOptions;
 use crate::upstream::client::attempt::HostFailure;
 
 /// The budget is counted in hundredths of a retry.
@@ -50,6 +50,10 @@ impl PoolState {
             hosts: HashMap::new(),
             budget: INITIAL_BUDGET,
         }
+    }
+
+    pub fn has_ejections(&self) -> bool {
+        self.hosts.values().any(|host| host.ejection.is_some())
     }
 
     pub fn is_ejected(&self, address: &str, now: Instant) -> bool {

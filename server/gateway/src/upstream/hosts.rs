@@ -1,19 +1,17 @@
-//! The hosts of a backend, which are load-balanced by round robin.
+//! The hosts of a backend, from its configuration or from DNS.
 
-use std::sync::{
-    Arc, OnceLock,
-    atomic::{AtomicUsize, Ordering},
-};
+use std::net::IpAddr;
+use std::sync::{Arc, OnceLock};
 
 use http::{Uri, uri::InvalidUri};
 use tokio::time::{Instant, timeout_at};
 
+use super::client::HttpClient;
 use super::discovery::DiscoveredHosts;
-use super::failover::HostAddresses;
+use super::dns::Destination;
 use crate::base::backend_labels::{host_label, url_pattern_label};
 use crate::config;
-use crate::exchange::ProxyRequest;
-use crate::monitoring::samples::{BackendCall, FailureKind};
+use crate::monitoring::samples::{BackendCall, FailureKind, RequestTrace};
 use crate::monitoring::statistics::{BackendSeries, GatewayStatistics};
 use crate::upstream::client::BackendCallError;
 use crate::upstream::dns;
@@ -23,7 +21,7 @@ pub struct BackendHost {
     /// The part of the URL before the path. It comes from the configuration, and need not be a valid URL.
     pub address: String,
     pub series: Arc<BackendSeries>,
-    pub addresses: HostAddresses,
+    destination: OnceLock<Option<Arc<Destination>>>,
     /// The cached request URL, for a backend whose URL is the same for every request.
     url: OnceLock<Uri>,
 }
@@ -31,11 +29,21 @@ pub struct BackendHost {
 impl BackendHost {
     pub fn new(address: String, series: Arc<BackendSeries>) -> Arc<Self> {
         Arc::new(BackendHost {
-            addresses: HostAddresses::default(),
+            destination: OnceLock::new(),
             address,
             series,
             url: OnceLock::new(),
         })
+    }
+
+    /// `None` if the gateway resolves no name for this host.
+    pub(super) fn destination(&self, client: &HttpClient) -> Option<&Arc<Destination>> {
+        let find = || client.destination(&self.address.parse().ok()?);
+        self.destination.get_or_init(find).as_ref()
+    }
+
+    pub(super) fn address_label(&self, ip: IpAddr) -> String {
+        format!("{} ({ip})", host_label(&self.address))
     }
 
     /// Returns the cached URL, and calls `build` to create it the first time.
@@ -50,10 +58,15 @@ impl BackendHost {
     }
 }
 
+impl std::fmt::Debug for BackendHost {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&host_label(&self.address))
+    }
+}
+
 /// All hosts of a backend.
 pub struct BackendHosts {
     source: HostSource,
-    cursor: AtomicUsize,
     /// The backend's URL pattern, without secrets.
     url_pattern: String,
 }
@@ -87,22 +100,13 @@ impl BackendHosts {
         BackendHosts {
             source,
             url_pattern: pattern,
-            cursor: AtomicUsize::new(0),
         }
     }
 
-    /// Returns the next host in round-robin order.
-    pub async fn next(&self, deadline: Instant) -> Result<Arc<BackendHost>, BackendCallError> {
-        let hosts = self.all(deadline).await?;
-        self.choose(&hosts)
-            .cloned()
-            .ok_or(BackendCallError::NoAddress)
-    }
-
-    /// Like [`Self::next`], if the configuration lists the hosts.
-    pub fn next_static(&self) -> Option<&Arc<BackendHost>> {
+    /// The hosts, if the configuration lists them.
+    pub fn listed(&self) -> Option<&Arc<[Arc<BackendHost>]>> {
         match &self.source {
-            HostSource::Static(hosts) => self.choose(hosts),
+            HostSource::Static(hosts) => Some(hosts),
             HostSource::Discovered(_) => None,
         }
     }
@@ -129,8 +133,8 @@ impl BackendHosts {
     }
 
     /// Adds to the request's trace that service discovery has found no host.
-    pub fn trace_missing_hosts(&self, request: &ProxyRequest) {
-        if let Some(trace) = &request.trace {
+    pub fn trace_missing_hosts(&self, trace: Option<&RequestTrace>) {
+        if let Some(trace) = trace {
             trace.add_call(BackendCall {
                 url_pattern: self.url_pattern.clone(),
                 failure: Some(FailureKind::Dns),
@@ -138,17 +142,5 @@ impl BackendHosts {
                 ..BackendCall::default()
             });
         }
-    }
-
-    pub fn advance_cursor(&self) -> usize {
-        self.cursor.fetch_add(1, Ordering::Relaxed)
-    }
-
-    fn choose<'h>(&self, hosts: &'h [Arc<BackendHost>]) -> Option<&'h Arc<BackendHost>> {
-        let index = match hosts.len() {
-            0 | 1 => 0,
-            hosts => self.advance_cursor() % hosts,
-        };
-        hosts.get(index)
     }
 }

@@ -1,69 +1,41 @@
-//! `qos/circuit-breaker`: stops calling a failing backend for a while.
-//!
-//! The states are those of sony/gobreaker. Closed: all requests pass, and consecutive failures are counted. Open: no request
-//! passes until the timeout has elapsed. Half-open: one probe request passes, and its outcome decides the next state.
+//! `qos/circuit-breaker` stops calling a failing backend for a while. With `qos/circuit-breaker/http`, the statuses of its
+//! responses decide, also with `no-op`.
+
+mod abandoned_call;
+mod state;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::FutureExt as _;
-use futures::future::BoxFuture;
+use self::abandoned_call::SharedBreakerLayer;
+use self::state::{CallOutcome, CircuitBreaker, CircuitBreakerOptions};
 use http::StatusCode;
 use parking_lot::Mutex;
 use serde_json::Value;
+use tokio::sync::Semaphore;
 
 use crate::config::feature_schemas::CIRCUIT_BREAKER;
-use crate::exchange::retryable_request::track_upload;
-use crate::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse};
-use crate::features::{BuildContext, Diagnostics, GatewayLog, LayerBuildError, OptionNames};
+use crate::exchange::{NextProxy, ProxyRequest, ProxyResponse};
+use crate::features::{
+    BuildContext, Diagnostics, GatewayLog, LayerBuildError, OptionNames, OptionReader,
+};
 use crate::monitoring::samples::FailureKind;
-use crate::upstream::client::attempt::AttemptProgress;
+use crate::upstream::client::attempt::{AttemptProgress, AttemptStage};
 use crate::upstream::client::{BackendCallError, RejectionError};
+use crate::upstream::response_time::PeakResponseTime;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
-
-#[derive(Clone, Debug, PartialEq)]
-struct CircuitBreakerOptions {
-    /// How often the failure count is reset while the breaker is closed; `None` for never.
-    interval: Option<Duration>,
-    timeout: Duration,
-    max_errors: u64,
-    /// The name under which state changes are logged, or `None` if they are not logged.
-    name: Option<String>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum CircuitState {
-    Closed,
-    Open,
-    HalfOpen,
-}
-
-/// How one request counts for the breaker.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum CallOutcome {
-    Success,
-    Failure,
-    /// The client disconnected or stalled, the gateway's own limits rejected the request, or it will be retried on another host.
-    /// None of these reflects the backend's health.
-    Abandoned,
-}
-
-/// The breaker's state machine. It reads no clock: callers pass in the time.
-#[derive(Debug)]
-struct CircuitBreaker {
-    state: CircuitState,
-    /// Incremented on each transition, so that the outcomes of requests that began earlier are ignored.
-    generation: u64,
-    since: Instant,
-    failures: u64,
-    /// Whether the single probe request of the half-open state is in flight.
-    is_probing: bool,
-}
+const MAX_ABANDONED_CALLS: u64 = 100;
+const VALID_STATUSES: &str = "valid_status_codes";
 
 struct CircuitBreakerLayer {
     options: CircuitBreakerOptions,
     breaker: Arc<Mutex<CircuitBreaker>>,
+    /// `None` if the result of a call decides, and not its status.
+    valid_statuses: Option<Vec<u16>>,
+    response_time: PeakResponseTime,
+    /// Bounds the calls that go on without their clients.
+    abandoned_calls: Arc<Semaphore>,
     log: Arc<GatewayLog>,
     next: NextProxy,
 }
@@ -72,8 +44,56 @@ pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
     parse_options(options, diagnostics);
 }
 
+pub fn check_http(options: &Value, diagnostics: &mut Diagnostics) {
+    parse_valid_statuses(options, diagnostics);
+    parse_options(&without_valid_statuses(options), diagnostics);
+}
+
 pub fn wrap(
     options: &Value,
+    next: NextProxy,
+    context: &BuildContext<'_>,
+) -> Result<NextProxy, LayerBuildError> {
+    build(options, None, next, context)
+}
+
+pub fn wrap_http(
+    options: &Value,
+    next: NextProxy,
+    context: &BuildContext<'_>,
+) -> Result<NextProxy, LayerBuildError> {
+    let statuses = Diagnostics::require(|diagnostics| parse_valid_statuses(options, diagnostics))?;
+    build(
+        &without_valid_statuses(options),
+        Some(statuses),
+        next,
+        context,
+    )
+}
+
+fn parse_valid_statuses(options: &Value, diagnostics: &mut Diagnostics) -> Option<Vec<u16>> {
+    let status = |value: &Value| StatusCode::from_u16(value.as_u64()?.try_into().ok()?).ok();
+    let expected = "an array of the statuses that are no errors, such as [200, 201, 404]";
+    OptionReader::new(options, diagnostics).require(VALID_STATUSES, expected, |value| {
+        let listed = value.as_array().filter(|listed| !listed.is_empty())?;
+        listed
+            .iter()
+            .map(|value| Some(status(value)?.as_u16()))
+            .collect()
+    })
+}
+
+fn without_valid_statuses(options: &Value) -> Value {
+    let mut options = options.clone();
+    if let Some(members) = options.as_object_mut() {
+        members.remove(VALID_STATUSES);
+    }
+    options
+}
+
+fn build(
+    options: &Value,
+    valid_statuses: Option<Vec<u16>>,
     next: NextProxy,
     context: &BuildContext<'_>,
 ) -> Result<NextProxy, LayerBuildError> {
@@ -87,12 +107,21 @@ pub fn wrap(
     let settings = (context.endpoint, &context.service.transport);
     let breaker = (context.states)
         .reuse_or_create(settings, || Mutex::new(CircuitBreaker::new(Instant::now())));
-    Ok(Arc::new(CircuitBreakerLayer {
-        options,
-        breaker,
-        log: context.log.clone(),
-        next,
-    }))
+    let max_abandoned = options
+        .max_errors
+        .saturating_add(1)
+        .min(MAX_ABANDONED_CALLS);
+    Ok(Arc::new(SharedBreakerLayer(Arc::new(
+        CircuitBreakerLayer {
+            abandoned_calls: Arc::new(Semaphore::new(max_abandoned as usize)),
+            options,
+            breaker,
+            valid_statuses,
+            response_time: PeakResponseTime::default(),
+            log: context.log.clone(),
+            next,
+        },
+    ))))
 }
 
 /// Returns `None` if KrakenD has no effective breaker with these options either.
@@ -152,84 +181,6 @@ fn parse_options(options: &Value, diagnostics: &mut Diagnostics) -> Option<Circu
     })
 }
 
-impl CircuitBreaker {
-    fn new(now: Instant) -> Self {
-        CircuitBreaker {
-            state: CircuitState::Closed,
-            generation: 0,
-            since: now,
-            failures: 0,
-            is_probing: false,
-        }
-    }
-
-    /// Admits a request and returns the generation under which to record its outcome, or returns the reason for rejecting it.
-    fn begin(
-        &mut self,
-        options: &CircuitBreakerOptions,
-        now: Instant,
-    ) -> Result<u64, &'static str> {
-        self.advance_time(options, now);
-        match self.state {
-            CircuitState::Closed => {}
-            CircuitState::Open => return Err("circuit breaker is open"),
-            CircuitState::HalfOpen if self.is_probing => return Err("too many requests"),
-            CircuitState::HalfOpen => self.is_probing = true,
-        }
-        Ok(self.generation)
-    }
-
-    fn end(
-        &mut self,
-        generation: u64,
-        end: CallOutcome,
-        options: &CircuitBreakerOptions,
-        now: Instant,
-    ) {
-        self.advance_time(options, now);
-        if generation != self.generation {
-            return;
-        }
-        match (self.state, end) {
-            (_, CallOutcome::Abandoned) => self.is_probing = false,
-            (CircuitState::HalfOpen, CallOutcome::Success) => {
-                self.transition(CircuitState::Closed, now)
-            }
-            (CircuitState::HalfOpen, CallOutcome::Failure) => {
-                self.transition(CircuitState::Open, now)
-            }
-            (_, CallOutcome::Success) => self.failures = 0,
-            (_, CallOutcome::Failure) => {
-                self.failures += 1;
-                if self.failures > options.max_errors {
-                    self.transition(CircuitState::Open, now);
-                }
-            }
-        }
-    }
-
-    fn advance_time(&mut self, options: &CircuitBreakerOptions, now: Instant) {
-        let elapsed = now.saturating_duration_since(self.since);
-        match self.state {
-            CircuitState::Closed if options.interval.is_some_and(|it| elapsed > it) => {
-                self.transition(CircuitState::Closed, now);
-            }
-            CircuitState::Open if elapsed > options.timeout => {
-                self.transition(CircuitState::HalfOpen, now)
-            }
-            _ => {}
-        }
-    }
-
-    fn transition(&mut self, state: CircuitState, now: Instant) {
-        *self = CircuitBreaker {
-            state,
-            generation: self.generation + 1,
-            ..CircuitBreaker::new(now)
-        };
-    }
-}
-
 impl CircuitBreakerLayer {
     /// Runs a closure on the locked breaker, and logs any resulting state change.
     fn update<T>(
@@ -257,39 +208,48 @@ impl CircuitBreakerLayer {
             rejection.failure = FailureKind::BreakerOpen;
             BackendCallError::Rejected(Box::new(rejection))
         })?;
-        let request = track_upload(request);
         let mut guard = BreakerCallGuard {
             layer: self,
             generation,
+            began: Instant::now(),
             deadline: request.deadline,
             progress: request.progress.clone(),
             outcome: None,
         };
         let result = self.next.call(request).await;
-        guard.outcome = Some(match &result {
-            Ok(_) => CallOutcome::Success,
-            Err(error) if error.limit_status().is_some() => CallOutcome::Abandoned,
-            // One dead host must not open the breaker for the healthy ones.
-            Err(_)
-                if guard
-                    .progress
-                    .as_ref()
-                    .is_some_and(|it| it.will_be_retried()) =>
-            {
-                CallOutcome::Abandoned
-            }
-            Err(_) => CallOutcome::Failure,
-        });
+        if result.is_ok() {
+            self.response_time.record(guard.began.elapsed());
+        }
+        guard.outcome = Some(self.classify(&result, guard.progress.as_ref()));
         result
     }
-}
 
-impl Proxy for CircuitBreakerLayer {
-    fn call(
+    fn classify(
         &self,
-        request: Box<ProxyRequest>,
-    ) -> BoxFuture<'_, Result<ProxyResponse, BackendCallError>> {
-        self.handle(request).boxed()
+        result: &Result<ProxyResponse, BackendCallError>,
+        progress: Option<&AttemptProgress>,
+    ) -> CallOutcome {
+        let stage = progress.map(AttemptProgress::stage);
+        let is_success = match (result, &self.valid_statuses, stage) {
+            (Err(error), ..) if error.limit_status().is_some() => return CallOutcome::Abandoned,
+            (Err(BackendCallError::Rejected(rejection)), ..)
+                if rejection.failure == FailureKind::ConcurrencyLimit =>
+            {
+                return CallOutcome::Abandoned;
+            }
+            (_, Some(valid), Some(AttemptStage::Responded(status))) => {
+                valid.contains(&status) || status == StatusCode::SWITCHING_PROTOCOLS
+            }
+            _ => result.is_ok(),
+        };
+        if is_success {
+            return CallOutcome::Success;
+        }
+        // One dead host must not open the breaker for the healthy ones.
+        if progress.is_some_and(AttemptProgress::will_be_retried) {
+            return CallOutcome::Abandoned;
+        }
+        CallOutcome::Failure
     }
 }
 
@@ -297,6 +257,7 @@ impl Proxy for CircuitBreakerLayer {
 struct BreakerCallGuard<'l> {
     layer: &'l CircuitBreakerLayer,
     generation: u64,
+    began: Instant,
     deadline: tokio::time::Instant,
     progress: Option<AttemptProgress>,
     outcome: Option<CallOutcome>,
@@ -322,20 +283,11 @@ impl Drop for BreakerCallGuard<'_> {
     }
 }
 
-impl CircuitState {
-    fn name(self) -> &'static str {
-        match self {
-            CircuitState::Closed => "closed",
-            CircuitState::Open => "open",
-            CircuitState::HalfOpen => "half-open",
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
+    use super::state::CircuitState;
     use super::*;
     use CallOutcome::{Abandoned, Failure, Success};
 

@@ -1,6 +1,5 @@
 //! Active health checks: a GET to each host of a pool, at intervals.
 
-use std::collections::BTreeMap;
 use std::sync::Weak;
 
 use futures::{StreamExt as _, stream};
@@ -9,10 +8,11 @@ use http::header::{HeaderMap, HeaderValue, USER_AGENT};
 use http_body_util::{BodyExt as _, Limited};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{HostPool, Target, TargetList, log_recovery};
+use super::{HostPool, log_recovery};
 use crate::base::open_files;
 use crate::upstream::client::attempt::HostFailure;
 use crate::upstream::client::{ClientBody, RequestHop, exchange_hop};
+use crate::upstream::targets::{Target, TargetList};
 
 const MAX_CONCURRENT_CHECKS: usize = 32;
 /// A body up to this size is read, so that the connection can be reused.
@@ -30,37 +30,36 @@ pub async fn run(pool: Weak<HostPool>) {
 
 async fn check_all(pool: &HostPool) {
     let deadline = Instant::now() + pool.options.health_timeout;
-    let Ok(hosts) = pool.hosts.all(deadline).await else {
+    let Ok(targets) = pool.balancer.resolve(deadline).await else {
         return;
     };
-    let targets = TargetList::resolve(&hosts, &pool.client, deadline).await;
     pool.state.lock().retain(&targets.keys());
-    // Deduplicate the targets, because DNS discovery repeats each in proportion to its weight.
-    let distinct: BTreeMap<_, _> = targets.iter().map(|target| (target.key, target)).collect();
-    let checks = distinct
-        .into_values()
-        .map(|target| check(pool, target, &targets));
-    let checks: Vec<_> = checks.collect();
+    let checks = Vec::from_iter(
+        targets
+            .all()
+            .iter()
+            .map(|target| check(pool, target, &targets)),
+    );
     stream::iter(checks)
         .buffer_unordered(MAX_CONCURRENT_CHECKS)
         .collect::<()>()
         .await;
 }
 
-async fn check(pool: &HostPool, target: Target<'_>, targets: &TargetList) {
+async fn check(pool: &HostPool, target: &Target, targets: &TargetList) {
     let shortages = open_files::shortage_count();
     if !is_healthy(pool, target).await {
         // The gateway's own lack of open files is no failure of the host.
         if open_files::shortage_count() == shortages {
             pool.record_failure(target, HostFailure::HealthCheck, targets);
         }
-    } else if pool.state.lock().record_passed_check(target.key) {
+    } else if pool.state.lock().record_passed_check(&target.key) {
         log_recovery(target);
     }
 }
 
 /// As in Kubernetes, a status below 400 passes.
-async fn is_healthy(pool: &HostPool, target: Target<'_>) -> bool {
+async fn is_healthy(pool: &HostPool, target: &Target) -> bool {
     let path = pool.options.health_path.as_deref().unwrap_or_default();
     let Ok(url) = format!("{}{path}", target.host.address.trim_end_matches('/')).parse() else {
         return false;
@@ -73,7 +72,7 @@ async fn is_healthy(pool: &HostPool, target: Target<'_>) -> bool {
         preferred_address: target.ip,
         ..RequestHop::new(Method::GET, url, headers)
     };
-    let sending = exchange_hop(&pool.client, &mut hop, ClientBody::Empty);
+    let sending = exchange_hop(&pool.balancer.factory.client, &mut hop, ClientBody::Empty);
     let Ok(Ok(response)) = timeout(pool.options.health_timeout, sending).await else {
         return false;
     };

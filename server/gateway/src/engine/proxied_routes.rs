@@ -1,0 +1,90 @@
+//! The endpoints of a document that a real KrakenD serves, for the proxy in front of it.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use krakend_routing::Router;
+
+use crate::check::read_leniently;
+use crate::config::{OutputEncoding, route_table};
+use crate::features::proxy::ProxyOptions;
+use crate::monitoring::samples::RequestTrace;
+use crate::monitoring::statistics::{EndpointSeries, GatewayStatistics, RequestRecorder};
+use crate::upstream::admission::{Admission, EndpointAdmission};
+
+#[derive(Debug)]
+pub struct ProxiedRoutes {
+    pub router: Router,
+    /// The time after which the server cuts any response off.
+    pub write_timeout: Option<Duration>,
+    /// By the router's index.
+    endpoints: Vec<ProxiedEndpoint>,
+    statistics: Arc<GatewayStatistics>,
+}
+
+#[derive(Debug)]
+pub struct ProxiedEndpoint {
+    /// The configured path.
+    pub pattern: String,
+    pub timeout: Duration,
+    /// The time after which the response is cut off. `None` unless the endpoint is `no-op`.
+    pub stream_timeout: Option<Duration>,
+    pub admission: EndpointAdmission,
+    /// `None` for the catch-all, which has a series for each method.
+    series: Option<Arc<EndpointSeries>>,
+}
+
+impl ProxiedRoutes {
+    /// Reads a document even if it has errors. `None` if it is not JSON, or has an unknown syntax version.
+    pub fn for_document(
+        document: &[u8],
+        statistics: &Arc<GatewayStatistics>,
+        admission: &Arc<Admission>,
+    ) -> Option<Self> {
+        let config = read_leniently(document)?;
+        let max_timeout = config.write_timeout.unwrap_or(Duration::MAX);
+        let endpoints = config.endpoints.iter().map(|endpoint| ProxiedEndpoint {
+            pattern: endpoint.endpoint.clone(),
+            timeout: endpoint.timeout,
+            stream_timeout: (endpoint.output_encoding == OutputEncoding::NoOp)
+                .then_some(endpoint.timeout.min(max_timeout)),
+            admission: admission
+                .for_endpoint(endpoint, ProxyOptions::for_endpoint(endpoint).is_sequential)
+                .in_front_of_krakend(),
+            series: (!endpoint.is_catch_all())
+                .then(|| statistics.endpoint(&endpoint.endpoint, &endpoint.method)),
+        });
+        Some(Self {
+            router: route_table(&config),
+            write_timeout: config.write_timeout,
+            endpoints: endpoints.collect(),
+            statistics: statistics.clone(),
+        })
+    }
+
+    /// `path` is as the client sent it.
+    pub fn endpoint(&self, method: &str, path: &str) -> Option<&ProxiedEndpoint> {
+        self.endpoints.get(self.router.index_of(method, path)?)
+    }
+
+    /// Begins to count a request, whose endpoint is the result of [`Self::endpoint`].
+    pub fn begin_request(
+        &self,
+        endpoint: Option<&ProxiedEndpoint>,
+        head: &http::request::Parts,
+        trace: Option<Arc<RequestTrace>>,
+    ) -> RequestRecorder {
+        let series = match endpoint.and_then(|endpoint| endpoint.series.clone()) {
+            Some(series) => series,
+            None => super::request_router::unhandled_series(
+                &self.router,
+                &self.statistics,
+                &head.method,
+                head.uri.path(),
+            ),
+        };
+        let mut recorder = RequestRecorder::new(series, Instant::now(), trace);
+        recorder.set_timeout(self.write_timeout);
+        recorder
+    }
+}
