@@ -1,12 +1,14 @@
-//! `openapi import`: turns an OpenAPI 3 document into a team's endpoints. It needs no manager and no
+//! `openapi import`: turns an OpenAPI 3 or Swagger 2 document into a team's endpoints. It needs no manager and no
 //! network, and the same input always gives the same bytes.
 
 mod document;
 mod endpoints;
 mod fields;
+mod references;
 mod security;
 #[cfg(test)]
 mod tests;
+mod traffic;
 
 use std::path::{Path, PathBuf};
 
@@ -21,18 +23,18 @@ use crate::{
     tables::plural,
 };
 use document::ApiDocument;
-use endpoints::ImportOptions;
+use endpoints::{ImportOptions, TargetGateway};
 use security::SchemeMapping;
 
 #[derive(clap::Subcommand)]
 pub enum OpenApiCommand {
-    /// Print an endpoint for each operation of an OpenAPI 3 document; needs no manager
+    /// Print an endpoint for each operation of an OpenAPI 3 or Swagger 2 document; needs no manager
     Import(ImportArgs),
 }
 
 #[derive(clap::Args)]
 pub struct ImportArgs {
-    /// OpenAPI 3 document, as JSON or YAML; `-` reads standard input
+    /// OpenAPI 3 or Swagger 2 document, as JSON or YAML; `-` reads standard input
     spec: PathBuf,
     /// Put this before each path, for example /orders; the backend gets the path without it
     #[arg(long, value_name = "PATH")]
@@ -44,6 +46,15 @@ pub struct ImportArgs {
     /// every scheme in use needs one
     #[arg(long, value_name = "SCHEME=FILE")]
     security: Vec<String>,
+    /// Gateway that will serve the endpoints; `krakend` leaves out what only the embedded one can do, and names it
+    #[arg(long, value_enum, default_value_t)]
+    gateway: TargetGateway,
+    /// Pass all headers and query parameters on, for a backend that reads some that its document does not declare
+    #[arg(long)]
+    all_inputs: bool,
+    /// JSON or YAML file with the `extra_config` of every backend, such as a concurrency limit
+    #[arg(long, value_name = "FILE")]
+    backend_config: Option<PathBuf>,
     /// File to write [default: standard output]
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
@@ -52,11 +63,18 @@ pub struct ImportArgs {
 impl OpenApiCommand {
     pub fn run(self, output: OutputFormat) -> anyhow::Result<()> {
         let Self::Import(arguments) = self;
-        let document = ApiDocument::new(read_value(&arguments.spec)?)?;
+        let document = ApiDocument::new(references::bundle(&arguments.spec, read_value)?)?;
         let mappings = arguments.security.iter().map(|flag| read_mapping(flag));
         let options = ImportOptions {
             prefix: arguments.prefix.unwrap_or_default(),
             host: arguments.host,
+            gateway: arguments.gateway,
+            backend_config: arguments
+                .backend_config
+                .as_deref()
+                .map(read_backend_config)
+                .transpose()?,
+            passes_all_inputs: arguments.all_inputs,
             security: mappings.collect::<anyhow::Result<_>>()?,
         };
         let imported = endpoints::import(&document, &options)?;
@@ -67,6 +85,9 @@ impl OpenApiCommand {
         if output == OutputFormat::Table {
             for warning in imported.warnings {
                 print_stderr!("warning: {warning}");
+            }
+            for note in options.notes() {
+                print_stderr!("note: {note}");
             }
             print_stderr!(
                 "{count}, {} of them without a check in the gateway",
@@ -93,4 +114,14 @@ fn read_mapping(flag: &str) -> anyhow::Result<(String, SchemeMapping)> {
 
 fn read_value(path: &Path) -> anyhow::Result<Value> {
     data_file::parse(&read_text(path)?).with_context(|| format!("reading {}", path.display()))
+}
+
+fn read_backend_config(path: &Path) -> anyhow::Result<Value> {
+    let namespaces = read_value(path)?;
+    anyhow::ensure!(
+        namespaces.is_object() && namespaces.get("extra_config").is_none(),
+        r#"{} must hold only namespaces, such as {{"krakend-node/concurrency": {{"max_calls": 20}}}}"#,
+        path.display()
+    );
+    Ok(namespaces)
 }

@@ -1,4 +1,4 @@
-//! Reads the operations of an OpenAPI 3 document. Only local references are followed.
+//! Reads the operations of an OpenAPI 3 or Swagger 2 document.
 
 use std::fmt;
 
@@ -6,6 +6,7 @@ use anyhow::{Context, bail, ensure};
 use serde_json::Value;
 
 use super::fields::{ObjectKind, check_fields};
+use super::references;
 
 pub const METHODS: [&str; 8] = [
     "get", "post", "put", "patch", "delete", "head", "options", "trace",
@@ -30,15 +31,12 @@ impl fmt::Display for Operation<'_> {
 
 impl ApiDocument {
     pub fn new(root: Value) -> anyhow::Result<Self> {
-        ensure!(
-            root.get("swagger").is_none(),
-            "this is a Swagger 2 document: convert it to OpenAPI 3 first"
-        );
         // YAML reads `openapi: 3.1` as a number.
-        let version = root["openapi"].to_string();
+        let has_version =
+            |key: &str, major: char| root[key].to_string().trim_matches('"').starts_with(major);
         ensure!(
-            version.trim_matches('"').starts_with('3'),
-            "this is no OpenAPI 3 document: it lacks `openapi: 3.x`"
+            has_version("openapi", '3') || has_version("swagger", '2'),
+            "this is no OpenAPI document: it lacks `openapi: 3.x` and `swagger: 2.0`"
         );
         check_fields(&root, ObjectKind::Root)?;
         Ok(Self(root))
@@ -47,7 +45,11 @@ impl ApiDocument {
     /// The operations, sorted by path.
     pub fn operations(&self) -> anyhow::Result<Vec<Operation<'_>>> {
         let mut operations = Vec::new();
-        let paths = self.0["paths"].as_object().into_iter().flatten();
+        let paths = self
+            .resolve(&self.0["paths"])?
+            .as_object()
+            .into_iter()
+            .flatten();
         for (path, item) in paths.filter(|(path, _)| !path.starts_with("x-")) {
             let path_item = self
                 .resolve_checked(item, ObjectKind::PathItem)
@@ -97,16 +99,7 @@ impl ApiDocument {
             let Some(reference) = value["$ref"].as_str() else {
                 return Ok(value);
             };
-            let Some(pointer) = reference.strip_prefix('#') else {
-                bail!(
-                    "{reference} is in another file, and nothing is fetched: bundle the document into one file first"
-                );
-            };
-            let pointer = percent_encoding::percent_decode_str(pointer).decode_utf8_lossy();
-            value = self
-                .0
-                .pointer(&pointer)
-                .with_context(|| format!("the document has no {reference}"))?;
+            value = references::follow(&self.0, reference)?;
         }
         bail!("a reference leads back to itself")
     }
@@ -133,11 +126,18 @@ impl ApiDocument {
 
     /// Null if the document does not define the scheme.
     pub fn security_scheme(&self, name: &str) -> anyhow::Result<&Value> {
-        self.resolve(&self.0["components"]["securitySchemes"][name])
+        let schemes = match self.0.get("securityDefinitions") {
+            Some(schemes) => schemes,
+            None => &self.resolve(&self.0["components"])?["securitySchemes"],
+        };
+        self.resolve(&self.resolve(schemes)?[name])
     }
 
     /// The URL of the operation's first server, with the defaults of its variables. It can be relative.
     pub fn server(&self, operation: &Operation<'_>) -> String {
+        if self.0.get("swagger").is_some() {
+            return self.swagger_server(operation);
+        }
         let levels = [operation.definition, operation.path_item, &self.0];
         let Some(server) = levels.into_iter().find_map(|level| level["servers"].get(0)) else {
             return String::new();
@@ -151,5 +151,19 @@ impl ApiDocument {
             url = url.replace(&format!("{{{name}}}"), &default);
         }
         url
+    }
+
+    fn swagger_server(&self, operation: &Operation<'_>) -> String {
+        let base_path = self.0["basePath"].as_str().unwrap_or_default();
+        let Some(host) = self.0["host"].as_str().filter(|host| !host.is_empty()) else {
+            return base_path.to_owned();
+        };
+        let mut levels = [operation.definition, &self.0].into_iter();
+        let scheme = levels.find_map(|level| level["schemes"][0].as_str());
+        format!(
+            "{}://{host}/{}",
+            scheme.unwrap_or("http"),
+            base_path.trim_start_matches('/')
+        )
     }
 }

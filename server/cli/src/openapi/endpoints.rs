@@ -10,16 +10,47 @@ use super::{
     document::{ApiDocument, Operation},
     fields::EXTENSION_PREFIX,
     security::{EndpointSecurity, SchemeMapping, require_mappings},
+    traffic,
 };
+
+const PASS_THROUGH: &str = "krakend-node/pass-through";
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
+pub enum TargetGateway {
+    #[default]
+    Embedded,
+    Krakend,
+}
 
 #[derive(Default)]
 pub struct ImportOptions {
+    pub gateway: TargetGateway,
+    pub passes_all_inputs: bool,
+    /// The `extra_config` of every backend.
+    pub backend_config: Option<Value>,
     pub prefix: String,
     pub host: Option<String>,
     pub security: BTreeMap<String, SchemeMapping>,
 }
 
 impl ImportOptions {
+    /// The limits of imported endpoints that hold for every document.
+    pub fn notes(&self) -> Vec<&'static str> {
+        let mut notes = vec![match self.gateway {
+            TargetGateway::Embedded => {
+                "only the embedded gateway passes on redirects, HEAD and undeclared streams; for a real KrakenD, import with --gateway krakend"
+            }
+            TargetGateway::Krakend => {
+                "KrakenD follows redirects itself, leaves the backend's address in Location, refuses HEAD, and cuts a response off at its timeout"
+            }
+        }];
+        if !self.passes_all_inputs {
+            notes.push("query parameters, cookies and custom headers pass only where the document declares them, unless you import with --all-inputs");
+        }
+        notes.push("as with KrakenD, a path parameter with an encoded ?, # or % gets 400, a query value with a raw ; or % is dropped, and the default timeout is 2s");
+        notes
+    }
+
     fn public_path(&self, path: &str) -> String {
         match (self.prefix.trim_matches('/'), path) {
             ("", path) => path.to_owned(),
@@ -45,6 +76,9 @@ struct Endpoint {
     is_wider: bool,
     host: String,
     url_pattern: String,
+    /// The options of `krakend-node/pass-through`. `None` for a real KrakenD.
+    pass_through: Option<Value>,
+    timeout: Option<&'static str>,
     security: EndpointSecurity,
     /// The keys from the operation's `x-krakend-` extensions.
     settings: Map<String, Value>,
@@ -64,7 +98,23 @@ pub fn import(
     let mut by_route = EndpointsByRoute::new();
     let mut unroutable = Vec::new();
     let mut warnings = Vec::new();
+    let mut heads = Vec::new();
     for operation in &operations {
+        if options.gateway == TargetGateway::Krakend && declares_redirect(operation) {
+            warnings.push(format!("{operation} responds with a redirect, which KrakenD follows itself; the client gets neither its status nor its cookies"));
+        }
+        if operation.method == "HEAD" && options.gateway == TargetGateway::Embedded {
+            let has_get = operations
+                .iter()
+                .any(|other| other.method == "GET" && other.path == operation.path);
+            if !has_get {
+                warnings.push(format!(
+                    "{operation} is left out, because HEAD is served only beside GET"
+                ));
+            }
+            heads.push(operation);
+            continue;
+        }
         if !METHODS.contains(&operation.method.as_str()) {
             warnings.push(format!(
                 "{operation} is left out, because KrakenD does not route its method"
@@ -98,6 +148,9 @@ pub fn import(
     for operation in unroutable {
         ensure_unreachable_without_check(document, operation, options, &by_route)?;
     }
+    for operation in heads {
+        ensure_head_keeps_checks(document, operation, options, &mut by_route)?;
+    }
     let unchecked = by_route
         .values()
         .filter(|endpoint| endpoint.security.checks().next().is_none());
@@ -105,10 +158,51 @@ pub fn import(
         unchecked: unchecked.count(),
         endpoints: by_route
             .into_iter()
-            .map(|((path, method), endpoint)| endpoint.into_json(&path, method))
+            .map(|((path, method), endpoint)| endpoint.into_json(&path, method, options))
             .collect(),
         warnings,
     })
+}
+
+fn declares_redirect(operation: &Operation<'_>) -> bool {
+    let mut statuses = operation.definition["responses"]
+        .as_object()
+        .into_iter()
+        .flatten();
+    statuses.any(|(status, _)| status.starts_with('3') && status != "304")
+}
+
+/// The requests of a HEAD operation go to the endpoints of GET. Its own one gets its parameters, and all must have its checks.
+fn ensure_head_keeps_checks(
+    document: &ApiDocument,
+    operation: &Operation<'_>,
+    options: &ImportOptions,
+    by_route: &mut EndpointsByRoute<'_>,
+) -> anyhow::Result<()> {
+    let template = options.public_path(operation.path);
+    let requests = RoutePattern::from_template("GET", &template);
+    let security =
+        inputs_and_checks(document, operation, options).with_context(|| operation.to_string())?;
+    let has_own_route = by_route
+        .keys()
+        .any(|(path, method)| RoutePattern::new(method, path) == requests);
+    for ((path, method), taker) in by_route {
+        let route = RoutePattern::new(method, path);
+        if route == requests {
+            taker
+                .security
+                .headers
+                .extend(security.headers.iter().cloned());
+            taker
+                .security
+                .query_strings
+                .extend(security.query_strings.iter().cloned());
+        }
+        if route == requests || (!has_own_route && route.overlaps(&requests)) {
+            taker.ensure_checks(&operation.to_string(), &security)?;
+        }
+    }
+    Ok(())
 }
 
 /// A route that matches more than its operation can take requests from another route.
@@ -165,27 +259,10 @@ impl Endpoint {
             !host.is_empty(),
             "the document names no server with a host: pass --host"
         );
-        let mut security = EndpointSecurity::new(document, operation, &options.security)?;
-        security.headers.insert("Accept".into());
-        if operation.definition.get("requestBody").is_some() {
-            security.headers.insert("Content-Type".into());
-        }
-        for parameter in document.parameters(operation)? {
-            let name = parameter["name"]
-                .as_str()
-                .context("a parameter's `name` must be a string: put its value in quotes")?
-                .to_owned();
-            match parameter["in"].as_str() {
-                // An object's members arrive under names of their own.
-                Some("query") if is_exploded_object(document, parameter) => {
-                    security.query_strings.insert("*".into())
-                }
-                Some("query") => security.query_strings.insert(name),
-                Some("header") => security.headers.insert(name),
-                Some("cookie") => security.headers.insert("Cookie".into()),
-                _ => continue,
-            };
-        }
+        let mut security = inputs_and_checks(document, operation, options)?;
+        security
+            .headers
+            .extend(traffic::standard_headers(operation).map(str::to_owned));
         let members = operation.definition.as_object().into_iter().flatten();
         let settings = members.filter_map(|(key, value)| {
             Some((
@@ -198,11 +275,20 @@ impl Endpoint {
         } else {
             "/"
         };
+        let backend_path = format!("{separator}{base_path}");
+        let paths = [
+            ("backend_path", backend_path.clone()),
+            ("public_path", options.public_path("")),
+        ];
+        let paths = paths.into_iter().filter(|(_, path)| !path.is_empty());
         Ok(Self {
+            pass_through: (options.gateway == TargetGateway::Embedded)
+                .then(|| Value::from_iter(paths)),
+            timeout: traffic::timeout(document, operation),
             origin: operation.to_string(),
             is_wider: route.is_wider,
             host: host.into(),
-            url_pattern: format!("{separator}{base_path}{}", route.path),
+            url_pattern: format!("{backend_path}{}", route.path),
             security,
             settings: settings.collect(),
         })
@@ -232,6 +318,7 @@ impl Endpoint {
             other.origin
         );
         self.is_wider &= other.is_wider;
+        self.timeout = self.timeout.or(other.timeout);
         self.security.headers.extend(other.security.headers);
         self.security
             .query_strings
@@ -239,7 +326,7 @@ impl Endpoint {
         Ok(())
     }
 
-    fn into_json(mut self, path: &str, method: &str) -> Value {
+    fn into_json(mut self, path: &str, method: &str, options: &ImportOptions) -> Value {
         let mut endpoint = json!({
             "endpoint": path,
             "method": method,
@@ -253,6 +340,18 @@ impl Endpoint {
         }
         endpoint["backend"] =
             json!([{ "host": [self.host], "url_pattern": self.url_pattern, "encoding": "no-op" }]);
+        if let Some(namespaces) = &options.backend_config {
+            endpoint["backend"][0]["extra_config"] = namespaces.clone();
+        }
+        if let Some(timeout) = self.timeout {
+            endpoint["timeout"] = timeout.into();
+        }
+        if let Some(options) = self.pass_through {
+            self.security
+                .extra_config
+                .entry(PASS_THROUGH)
+                .or_insert(options);
+        }
         self.settings.shift_remove("extra_config");
         for (key, value) in self.settings {
             endpoint[key] = value;
@@ -262,6 +361,36 @@ impl Endpoint {
         }
         endpoint
     }
+}
+
+/// An operation's checks, and the declared headers and query parameters that its backend gets.
+fn inputs_and_checks(
+    document: &ApiDocument,
+    operation: &Operation<'_>,
+    options: &ImportOptions,
+) -> anyhow::Result<EndpointSecurity> {
+    let mut security = EndpointSecurity::new(document, operation, &options.security)?;
+    if options.passes_all_inputs {
+        security.headers.insert("*".into());
+        security.query_strings.insert("*".into());
+    }
+    for parameter in document.parameters(operation)? {
+        let name = parameter["name"]
+            .as_str()
+            .context("a parameter's `name` must be a string: put its value in quotes")?
+            .to_owned();
+        match parameter["in"].as_str() {
+            // An object's members arrive under names of their own.
+            Some("query") if is_exploded_object(document, parameter) => {
+                security.query_strings.insert("*".into())
+            }
+            Some("query") => security.query_strings.insert(name),
+            Some("header") => security.headers.insert(name),
+            Some("cookie") => security.headers.insert("Cookie".into()),
+            _ => continue,
+        };
+    }
+    Ok(security)
 }
 
 /// Splits a URL into its origin, which a relative one lacks, and its path without a final slash.
@@ -285,6 +414,9 @@ fn is_exploded_object(document: &ApiDocument, parameter: &Value) -> bool {
 
 /// Header names are equal in any case.
 fn without_repeats(names: BTreeSet<String>) -> Vec<String> {
+    if names.contains("*") {
+        return vec!["*".into()];
+    }
     let by_lower_case = BTreeMap::from_iter(
         names
             .into_iter()

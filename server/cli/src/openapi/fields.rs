@@ -46,6 +46,8 @@ pub fn check_fields(object: &Value, kind: ObjectKind) -> anyhow::Result<()> {
                 value.is_string(),
                 "`$ref` must be a string: put its value in quotes"
             ),
+            // At the root, Swagger 2 defines parameters by name.
+            "parameters" if kind == ObjectKind::Root && object.get("swagger").is_some() => {}
             "servers" | "parameters" => ensure!(
                 value.is_array() || value.is_null(),
                 "`{name}` must be a list: begin each item with a dash"

@@ -2,7 +2,8 @@ use serde_json::{Value, json};
 
 use super::{
     document::ApiDocument,
-    endpoints::{ImportOptions, ImportedEndpoints, import},
+    endpoints::{ImportOptions, ImportedEndpoints, TargetGateway, import},
+    references::bundle,
     security::SchemeMapping,
 };
 use crate::data_file;
@@ -30,12 +31,12 @@ fn options() -> ImportOptions {
     let oauth = SchemeMapping::from_extra_config(validator()).expect("a mapping");
     ImportOptions {
         prefix: "/shop/".into(),
-        host: None,
         security: [
             ("oauth".into(), oauth),
             ("key".into(), SchemeMapping::Backend),
         ]
         .into(),
+        ..ImportOptions::default()
     }
 }
 
@@ -63,10 +64,14 @@ fn an_operation_passes_its_parameters_and_credential_on() {
         "endpoint": "/shop/orders/{id}",
         "method": "PUT",
         "output_encoding": "no-op",
-        "input_headers": ["Accept", "Content-Type", "Cookie", "If-Match", "X-Key"],
+        "input_headers": [
+            "Accept", "Accept-Encoding", "Accept-Language", "Content-Encoding", "Content-Length", "Content-Type", "Cookie",
+            "If-Match", "If-None-Match", "If-Unmodified-Since", "Origin", "User-Agent", "X-Key",
+        ],
         "input_query_strings": ["page"],
         "backend": [{"host": ["https://eu.example.com"], "url_pattern": "/v1/orders/{id}", "encoding": "no-op"}],
         "timeout": "9s",
+        "extra_config": {"krakend-node/pass-through": {"backend_path": "/v1", "public_path": "/shop"}},
     });
     assert_eq!(result.endpoints, [expected]);
     assert_eq!(result.unchecked, 1);
@@ -155,7 +160,7 @@ fn parameters_at_the_same_position_get_one_name() {
             "/shop/u/{id}/{format}"
         ]
     );
-    assert_eq!(result.warnings.len(), 3, "{:?}", result.warnings);
+    assert_eq!(result.warnings.len(), 2, "{:?}", result.warnings);
 }
 
 #[test]
@@ -200,8 +205,11 @@ fn an_open_route_cannot_take_a_protected_operation_s_requests() {
 #[test]
 fn what_cannot_be_read_is_named() {
     for (root, cause) in [
-        (json!({"swagger": "2.0"}), "Swagger 2"),
-        (document(json!({"/a": {"$ref": "a.yml"}})), "another file"),
+        (json!({"swagger": "1.2"}), "no OpenAPI document"),
+        (
+            document(json!({"/a": {"$ref": "https://example.com/a.yml"}})),
+            "nothing is fetched",
+        ),
         (
             document(json!({"/a": {"$ref": "#/paths/~1a"}})),
             "back to itself",
@@ -289,4 +297,119 @@ fn a_misspelt_or_misplaced_protection_is_refused() {
     imported(json!({"/a": {"get": {
         "summary": "", "x-security": 1, "x-krakend-output_encoding": "json", "x-krakend-cache_ttl": "1s",
     }}}));
+}
+
+#[test]
+fn swagger_2_gives_the_same_endpoints_as_openapi_3() {
+    let swagger = json!({
+        "swagger": "2.0",
+        "host": "eu.example.com",
+        "basePath": "/v1",
+        "schemes": ["https"],
+        "securityDefinitions": {"key": {"type": "apiKey", "in": "header", "name": "X-Key"}},
+        "parameters": {"page": {"name": "page", "in": "query", "type": "integer"}},
+        "paths": {"/files": {"post": {
+            "security": [{"key": []}],
+            "consumes": ["multipart/form-data"],
+            "parameters": [{"$ref": "#/parameters/page"}, {"name": "file", "in": "formData", "type": "file"}],
+        }}},
+    });
+    let expected = imported(json!({"/files": {"post": {
+        "security": [{"key": []}],
+        "parameters": [{"$ref": "#/components/parameters/page"}],
+        "requestBody": {"content": {"multipart/form-data": {}}},
+    }}}));
+    assert_eq!(expected.endpoints[0]["timeout"], "5m");
+    assert_eq!(
+        run(swagger, &options()).expect("imported").endpoints,
+        expected.endpoints
+    );
+}
+
+#[test]
+fn a_reference_is_relative_to_its_own_file_and_an_unused_file_may_be_missing() {
+    let import_with = |item: &str| {
+        let files = json!({
+            "api/root.yml": document(json!({"/a": {"$ref": item}})),
+            "api/paths/a.yml": {
+                "item": {"get": {
+                    "security": [{"oauth": []}],
+                    "parameters": [{"$ref": "#/sort"}, {"$ref": "../root.yml#/components/parameters/page"}],
+                    "responses": {"200": {"$ref": "missing.yml"}},
+                }},
+                "sort": {"name": "sort", "in": "query"},
+            },
+        });
+        let read = |path: &std::path::Path| {
+            let file = files.get(path.to_string_lossy().as_ref()).cloned();
+            file.ok_or_else(|| anyhow::anyhow!("reading {}", path.display()))
+        };
+        run(
+            bundle("api/root.yml".as_ref(), read).expect("bundled"),
+            &options(),
+        )
+    };
+    let result = import_with("./paths/a.yml#/item").expect("imported");
+    assert_eq!(
+        result.endpoints[0]["input_query_strings"],
+        json!(["page", "sort"])
+    );
+    assert_eq!(result.unchecked, 0);
+    let error = import_with("paths/b.yml").expect_err("the file is needed");
+    assert!(error.contains("reading api/paths/b.yml"), "{error}");
+}
+
+#[test]
+fn head_never_loses_its_check_to_the_endpoint_of_get() {
+    let protected = json!({"security": [{"oauth": []}]});
+    for (paths, is_accepted) in [
+        (
+            json!({"/a/b": {"get": protected, "head": protected}, "/a/{x}": {"get": {}}}),
+            true,
+        ),
+        (json!({"/a": {"get": {}, "head": protected}}), false),
+        (
+            json!({"/a/b": {"head": protected}, "/a/{x}": {"get": {}}}),
+            false,
+        ),
+    ] {
+        assert_eq!(
+            run(document(paths.clone()), &options()).is_ok(),
+            is_accepted,
+            "{paths}"
+        );
+    }
+}
+
+#[test]
+fn for_a_real_krakend_what_it_cannot_pass_on_is_named() {
+    let options = ImportOptions {
+        gateway: TargetGateway::Krakend,
+        ..options()
+    };
+    let paths = json!({
+        "/events": {"get": {"responses": {"200": {"content": {"text/event-stream": {}}}}}, "head": {}},
+        "/login": {"post": {"responses": {"303": {}}}},
+    });
+    let result = run(document(paths), &options).expect("imported");
+    assert_eq!(result.endpoints[0]["timeout"], "1h");
+    assert!(
+        result
+            .endpoints
+            .iter()
+            .all(|endpoint| endpoint.get("extra_config").is_none())
+    );
+    assert!(result.warnings[0].starts_with("HEAD /events is left out"));
+    assert!(result.warnings[1].starts_with("POST /login responds with a redirect"));
+}
+
+#[test]
+fn every_backend_gets_the_backend_config() {
+    let limit = json!({"krakend-node/concurrency": {"max_calls": 20}});
+    let options = ImportOptions {
+        backend_config: Some(limit.clone()),
+        ..options()
+    };
+    let imported = run(document(json!({"/a": {"get": {}}})), &options).expect("imported");
+    assert_eq!(imported.endpoints[0]["backend"][0]["extra_config"], limit);
 }
