@@ -15,7 +15,8 @@ use crate::{build, golang, krakend, run};
 pub struct BenchArgs {
     /// Passed on: group [--quick] [--json] [--seconds-each N] [--kills N] [--nodes N] [--to leader|each] [--dir DIR], nodes [--nodes N]
     /// [--kept-h N] [--rest-s N] [--no-gossip] [--json] [--dir DIR], gossip [--quick] [--hour-of N] [--json] [--seed N], statistics [--nodes N] [--endpoints N] [--days N]
-    /// [--json], gateway [--quick] [--json] [--row NAME] [--server NAME] [--connections N] [--other-node FILE], soak [--seconds N], judge [--seed N] [--rollouts N] [--json],
+    /// [--json], gateway [--quick] [--json] [--row NAME] [--server NAME] [--connections N] [--other-node FILE], bad-days [--json] [--row NAME] [--other-node FILE],
+    /// soak [--seconds N], judge [--seed N] [--rollouts N] [--json],
     /// storage --released FILE [--fleets N] [--minutes N] [--json], longevity [--days N] [--json], capacity [--memory-mib N] [--disk-mib N] [--json],
     /// scale [--fleets N] [--minutes N] [--released FILE] [--json],
     /// limits [--quick] [--seed N] [--json], limiter (only its simulation), incidents [--seed N] [--fleets N] [--hours N] [--outages N] [--json], --help
@@ -39,8 +40,8 @@ pub fn run(args: &BenchArgs) -> Result<()> {
         return exec_help(&args.arguments);
     }
     let peer = match benchmark {
-        "nodes" | "statistics" | "gateway" | "soak" | "limits" | "storage" | "longevity"
-        | "capacity" | "scale" => None,
+        "nodes" | "statistics" | "gateway" | "bad-days" | "soak" | "limits" | "storage"
+        | "longevity" | "capacity" | "scale" => None,
         "gossip" => Some(ensure_peer(
             "memberlist",
             "memberlist to compare with",
@@ -55,7 +56,7 @@ pub fn run(args: &BenchArgs) -> Result<()> {
     let release = build::optimised_binaries(match benchmark {
         "gossip" | "statistics" => &["krakend-bench"],
         "scale" => &["krakend-bench", "krakend-cluster-manager"],
-        "gateway" | "soak" => &["krakend-bench", "krakend-node"],
+        "gateway" | "bad-days" | "soak" => &["krakend-bench", "krakend-node"],
         _ => &["krakend-bench", "krakend-node", "krakend-cluster-manager"],
     })?;
     let program = release.join("krakend-bench");
@@ -94,18 +95,20 @@ pub fn run(args: &BenchArgs) -> Result<()> {
         bench
             .arg("--dir")
             .arg(release.with_file_name("bench-gateway"));
-    } else if benchmark == "gateway" {
+    } else if matches!(benchmark, "gateway" | "bad-days") {
         bench
             .arg("--node")
             .arg(release.join("krakend-node"))
             .arg("--dir")
             .arg(release.with_file_name("bench-gateway"));
-        for (name, program) in [
-            ("--nginx", NGINX.ensure()?),
-            ("--wrk", WRK.ensure()?),
+        let mut programs = vec![
             ("--haproxy", HAPROXY.ensure()?),
             ("--krakend", krakend::ensure()?),
-        ] {
+        ];
+        if benchmark == "gateway" {
+            programs.extend([("--nginx", NGINX.ensure()?), ("--wrk", WRK.ensure()?)]);
+        }
+        for (name, program) in programs {
             if let Some(program) = program {
                 bench.arg(name).arg(program);
             }

@@ -42,6 +42,8 @@ pub enum BenchCommand {
     Capacity(crate::capacity::CapacityArguments),
     /// The embedded gateway beside KrakenD, HAProxy and a bare proxy: requests per second, latency, processor time, memory
     Gateway(GatewayArguments),
+    /// The gateways and HAProxy while a backend hangs or is overloaded, or one of its replicas is bad
+    BadDays(crate::bad_days::BadDaysArguments),
     /// The embedded gateway under slow, stalled and vanishing clients and backends: memory, open files and health
     Soak(crate::soak::SoakArguments),
     /// The fleet's rate limits: simulated against an ideal bucket, and on three nodes beside Redis

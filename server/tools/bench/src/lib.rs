@@ -20,6 +20,7 @@
 //! connection per client up to 100, the number that its own published measurements use.
 
 pub mod args;
+pub mod bad_days;
 pub mod bare;
 pub mod capacity;
 pub mod commands;

@@ -21,6 +21,7 @@ async fn main() -> ExitCode {
         BenchCommand::Bare(arguments) => krakend_bench::bare::serve(&arguments).await,
         BenchCommand::Fill(arguments) => krakend_bench::nodes::fill(&arguments).await,
         BenchCommand::Gateway(arguments) => krakend_bench::gateway::run(&arguments).await,
+        BenchCommand::BadDays(arguments) => krakend_bench::bad_days::run(&arguments).await,
         BenchCommand::Soak(arguments) => krakend_bench::soak::run(&arguments).await,
         BenchCommand::BareProxy(arguments) => krakend_bench::gateway::serve(&arguments).await,
         BenchCommand::Limits(arguments) => krakend_bench::limits::run(&arguments).await,

@@ -3,9 +3,8 @@
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
@@ -104,21 +103,6 @@ async fn forward(
             Ok(client.request(request).await?.map(Either::Left))
         }
     }
-}
-
-/// Sends a single GET, which the harness uses to check that a server is ready.
-pub async fn get(url: &str, token: &str) -> Result<(u16, Bytes)> {
-    let request = Request::get(url)
-        .header("authorization", format!("Bearer {token}"))
-        .body(Either::Right(Full::default()))?;
-    let exchange = async {
-        let response = client().request(request).await?;
-        let status = response.status().as_u16();
-        anyhow::Ok((status, response.into_body().collect().await?.to_bytes()))
-    };
-    tokio::time::timeout(Duration::from_secs(5), exchange)
-        .await
-        .context("no answer within 5 s")?
 }
 
 /// Returns a JWT signed with HS256 using the base64url-encoded `key`.

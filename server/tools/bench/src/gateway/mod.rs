@@ -1,31 +1,40 @@
 //! Compares the embedded gateway with KrakenD, HAProxy and a minimal proxy, in one run and with the same backend.
 //!
 //! Only one server runs at a time, and they alternate, so that a temporary slowdown of the machine affects them all. nginx is the
-//! backend, and wrk is the client, with 64 keep-alive connections.
+//! backend, and wrk is the client, with 64 keep-alive connections unless a row has its own number.
 
 mod bare_proxy;
+mod fixtures;
+mod handshakes;
+mod keys;
 mod load;
 mod report;
+mod requests;
+mod rows;
 mod servers;
 
 pub use bare_proxy::{BareProxyArguments, serve};
-pub(crate) use load::wait_for_port;
-pub(crate) use servers::process_spec;
+pub(crate) use load::{exchange, wait_for_port, wait_for_response};
+pub(crate) use servers::{free_address, process_spec};
 
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::Args;
 
 use crate::process::MemberProcesses;
-use load::{LoadMetrics, measure};
+use fixtures::Fixtures;
+use load::{LoadGenerator, LoadMetrics};
 use report::{GatewayReport, GatewayReportRow};
-use servers::{NginxBackend, SERVERS, ServerUnderTest};
+use rows::{RequestMix, Row, Transport};
+use servers::{SERVERS, ServerSetup, ServerUnderTest};
 
 /// Of `gateway`.
 #[derive(Clone, Debug, Args)]
 pub struct GatewayArguments {
-    /// Two seconds each instead of eight, and one round instead of three
+    /// One round instead of nine
     #[arg(long)]
     pub quick: bool,
     /// End with one line of JSON
@@ -44,8 +53,8 @@ pub struct GatewayArguments {
     #[arg(long, default_value_t = 64)]
     pub connections: u32,
     /// Seconds for each server, row and round
-    #[arg(long)]
-    pub seconds: Option<u32>,
+    #[arg(long, default_value_t = 2)]
+    pub seconds: u64,
     /// The node's program
     #[arg(long)]
     pub node: PathBuf,
@@ -66,59 +75,43 @@ pub struct GatewayArguments {
     pub dir: PathBuf,
 }
 
-/// The report row that measures the no-op endpoint with TLS clients.
-const TLS_ROW: &str = "tls";
-/// Ours writes the format `json`, and KrakenD CE its router's shorter lines.
-const ACCESS_LOG_ROW: &str = "access-log";
-
-/// The benchmark cases, as report row name and request path.
-const ROWS: [(&str, &str); 8] = [
-    ("no-op", "/no-op"),
-    (TLS_ROW, "/no-op"),
-    ("json", "/json"),
-    ("merge", "/merge"),
-    ("cors", "/cors"),
-    ("rate-limit", "/limited"),
-    ("token", "/token"),
-    (ACCESS_LOG_ROW, "/json"),
-];
+const WARM_UP: Duration = Duration::from_secs(1);
+/// A round is cut to this, so that the tokens that never repeat last.
+const MAX_UNIQUE_TOKENS_TIME: Duration = Duration::from_secs(2);
 
 /// Runs the benchmark and prints the results.
 ///
 /// # Errors
 /// A binary is missing, or a server does not respond as expected.
 pub async fn run(arguments: &GatewayArguments) -> Result<()> {
-    std::fs::create_dir_all(&arguments.dir)
-        .with_context(|| format!("make {}", arguments.dir.display()))?;
-    let backend = NginxBackend::start(arguments).await?;
+    krakend_system::open_files::raise_open_file_limit();
+    let fixtures = Fixtures::start(arguments).await?;
     let is_selected = |name: &str, filter: &[String]| {
-        filter.is_empty() || filter.iter().any(|it| name.contains(it.as_str()))
+        filter.is_empty() || filter.iter().any(|part| name.contains(part.as_str()))
     };
-    let servers: Vec<&ServerUnderTest> = (SERVERS.iter())
-        .filter(|server| {
-            is_selected(server.name, &arguments.server) && server.is_available(arguments)
-        })
-        .collect();
-    let rounds = (arguments.rounds).unwrap_or(if arguments.quick { 1 } else { 3 });
-    let seconds = arguments
-        .seconds
-        .unwrap_or(if arguments.quick { 2 } else { 8 });
+    let servers = Vec::from_iter(SERVERS.iter().filter(|server| {
+        is_selected(server.name, &arguments.server) && (server.is_available)(arguments)
+    }));
+    let rounds = arguments
+        .rounds
+        .unwrap_or(if arguments.quick { 1 } else { 9 });
     let mut report = GatewayReport::default();
-    for (name, path) in ROWS
-        .into_iter()
-        .filter(|(name, _)| is_selected(name, &arguments.row))
-    {
-        let mut row = GatewayReportRow::new(name);
+    for row in rows::all(&fixtures) {
+        if !is_selected(row.name, &arguments.row) {
+            continue;
+        }
+        let run = RowRun::new(arguments, &fixtures, &row)?;
+        let mut results = GatewayReportRow::new(row.name);
         for _ in 0..rounds {
-            for server in servers.iter().filter(|it| it.supports_row(name)) {
+            for server in servers.iter().filter(|server| server.supports(&row)) {
+                let metrics = run.measure(server).await;
                 let metrics =
-                    measure_server(server, arguments, &backend, name, path, seconds).await;
-                let metrics = metrics.with_context(|| format!("{name} by {}", server.name))?;
-                eprintln!("{name:>10} {:>8}: {metrics}", server.name);
-                row.add(server.name, metrics);
+                    metrics.with_context(|| format!("{} by {}", row.name, server.name))?;
+                eprintln!("{:>16} {:>8}: {metrics}", row.name, server.name);
+                results.add(server.name, metrics);
             }
         }
-        report.rows.push(row.medians());
+        report.rows.push(results.medians());
     }
     println!("{report}");
     if arguments.json {
@@ -127,34 +120,137 @@ pub async fn run(arguments: &GatewayArguments) -> Result<()> {
     Ok(())
 }
 
-/// Starts one server, measures it, and stops it.
-async fn measure_server(
-    server: &ServerUnderTest,
-    arguments: &GatewayArguments,
-    backend: &NginxBackend,
-    row: &str,
-    path: &str,
-    seconds: u32,
-) -> Result<LoadMetrics> {
-    let (spec, address) = server.prepare(arguments, backend, row)?;
-    let mut members = MemberProcesses::new(vec![spec]);
-    members.start_all()?;
-    let scheme = if row == TLS_ROW { "https" } else { "http" };
-    let url = format!("{scheme}://{address}{path}");
-    if row == TLS_ROW {
-        load::wait_for_port(address).await?;
-    } else {
-        load::wait_until_serving(&url, backend.token()).await?;
+/// A row with its requests.
+struct RowRun<'r> {
+    arguments: &'r GatewayArguments,
+    fixtures: &'r Fixtures,
+    row: &'r Row,
+    first_request: String,
+    request_count: u64,
+    connections: u32,
+    warm_up: LoadGenerator,
+    load: LoadGenerator,
+}
+
+impl<'r> RowRun<'r> {
+    fn new(arguments: &'r GatewayArguments, fixtures: &'r Fixtures, row: &'r Row) -> Result<Self> {
+        let requests = requests::of_row(row, fixtures)?;
+        let (warm_up, measured) = match row.requests {
+            RequestMix::UniqueTokens => requests.split_at(1),
+            _ => (&requests[..], &requests[..]),
+        };
+        let connections = row.connections.unwrap_or(arguments.connections);
+        let generator = |name: &str, requests: &[String]| {
+            LoadGenerator::new(
+                &arguments.wrk,
+                fixtures.dir.join(name),
+                requests,
+                connections,
+            )
+        };
+        Ok(Self {
+            arguments,
+            fixtures,
+            row,
+            first_request: requests[0].clone(),
+            request_count: measured.len() as u64,
+            connections,
+            warm_up: generator("warm-up.requests", warm_up)?,
+            load: generator("load.requests", measured)?,
+        })
     }
-    // Warm up connections, caches and statistics before measuring.
-    measure(arguments, backend, &url, 1).await?;
-    let cpu_before = members.cpu_s()?;
-    let mut metrics = measure(arguments, backend, &url, seconds).await?;
-    members.expect_running()?;
-    metrics.cpu_s = members.cpu_s()?.iter().sum::<f64>() - cpu_before.iter().sum::<f64>();
-    metrics.cpu_us_per_request = metrics.cpu_s * 1e6 / (metrics.per_s * f64::from(seconds));
-    metrics.memory_mb = members.memory_mb()?.iter().sum();
-    // Use SIGTERM, so that the front proxy also stops its KrakenD.
-    members.terminate(0).await?;
-    Ok(metrics)
+
+    /// Starts one server, measures it, and stops it.
+    async fn measure(&self, server: &ServerUnderTest) -> Result<LoadMetrics> {
+        let setup = ServerSetup {
+            arguments: self.arguments,
+            fixtures: self.fixtures,
+            row: self.row,
+            listen: free_address()?,
+            transport: self.row.transport,
+        };
+        let mut processes = MemberProcesses::new((server.processes)(&setup)?);
+        processes.start_all()?;
+        let result = self.measure_running(&setup, &mut processes).await;
+        // Use SIGTERM, so that the front proxy also stops its KrakenD, and spans are flushed.
+        let exported = self.fixtures.exported_bytes.swap(0, Ordering::Relaxed);
+        processes.terminate(0).await?;
+        let exported = exported + self.fixtures.exported_bytes.swap(0, Ordering::Relaxed);
+        ensure!(
+            result.is_err() || exported > 0 || !self.row.is_traced(),
+            "no span was exported"
+        );
+        result
+    }
+
+    async fn measure_running(
+        &self,
+        setup: &ServerSetup<'_>,
+        processes: &mut MemberProcesses,
+    ) -> Result<LoadMetrics> {
+        self.check(setup).await?;
+        self.offer(setup, &self.warm_up, WARM_UP).await?;
+        let mut duration = Duration::from_secs(self.arguments.seconds);
+        if self.row.requests == RequestMix::UniqueTokens {
+            duration = duration.min(MAX_UNIQUE_TOKENS_TIME);
+        }
+        let cpu_before = processes.cpu_s()?[0];
+        let mut metrics = self.offer(setup, &self.load, duration).await?;
+        processes.expect_running()?;
+        ensure!(
+            self.row.requests != RequestMix::UniqueTokens || metrics.requests < self.request_count,
+            "tokens were repeated on this fast machine; pass --seconds 1"
+        );
+        metrics.cpu_s = processes.cpu_s()?[0] - cpu_before;
+        metrics.cpu_us_per_request = metrics.cpu_s * 1e6 / metrics.requests as f64;
+        metrics.memory_mb = processes.peak_memory_mb(0)?;
+        Ok(metrics)
+    }
+
+    /// Waits until the server does the row's work. Over TLS, only the statuses of the load are checked.
+    async fn check(&self, setup: &ServerSetup<'_>) -> Result<()> {
+        if setup.transport != Transport::Plain {
+            wait_for_port(setup.listen).await?;
+            // A KrakenD behind a proxy starts later than the proxy.
+            tokio::time::sleep(WARM_UP).await;
+            return Ok(());
+        }
+        let member = format!("\"{}\":", self.row.expected_member);
+        wait_for_response(setup.listen, &self.first_request, 200, &member).await?;
+        if self.row.has_rs256_tokens() {
+            wait_for_response(setup.listen, &requests::get(&self.row.path(), &[]), 401, "").await?;
+        }
+        Ok(())
+    }
+
+    async fn offer(
+        &self,
+        setup: &ServerSetup<'_>,
+        generator: &LoadGenerator,
+        duration: Duration,
+    ) -> Result<LoadMetrics> {
+        match setup.transport {
+            Transport::Plain => {
+                generator
+                    .measure(&format!("http://{}", setup.listen), duration)
+                    .await
+            }
+            Transport::Tls => {
+                generator
+                    .measure(&format!("https://{}", setup.listen), duration)
+                    .await
+            }
+            Transport::NewTls => {
+                let identity = &self.fixtures.rsa;
+                handshakes::measure(
+                    setup.listen,
+                    identity,
+                    &self.first_request,
+                    self.connections,
+                    duration,
+                )
+                .await
+            }
+        }
+    }
 }

@@ -52,6 +52,7 @@ impl GatewayReportRow {
             };
             let median = |metric| median_of(metric).unwrap_or_default();
             let metrics = LoadMetrics {
+                requests: median(|metrics| metrics.requests as f64) as u64,
                 per_s,
                 p50_ms: median(|it| it.p50_ms),
                 p99_ms: median(|it| it.p99_ms),
@@ -74,24 +75,33 @@ impl fmt::Display for GatewayReport {
             "",
             "requests/s",
             "to KrakenD",
+            "to HAProxy",
             "p50 ms",
             "p99 ms",
             "CPU µs each",
-            "MiB",
+            "peak MiB",
         ]);
         for row in &self.rows {
-            let krakend = row.servers.get("krakend").map(|it| it.per_s);
             for server in SERVERS
                 .iter()
                 .filter_map(|it| row.servers.get_key_value(it.name))
             {
                 let (name, it) = server;
-                let ratio = krakend.map(|krakend| format!("{:.2}", it.per_s / krakend));
+                let ratio_to = |peer: &str| {
+                    let peer = row.servers.get(peer);
+                    peer.map(|peer| format!("{:.2}", it.per_s / peer.per_s))
+                        .unwrap_or_default()
+                };
                 table.add_row([
                     row.name.to_owned(),
                     (*name).to_owned(),
                     format!("{:.0}", it.per_s),
-                    ratio.unwrap_or_default(),
+                    ratio_to("krakend"),
+                    ratio_to(if name.ends_with("door") {
+                        "ha-door"
+                    } else {
+                        "haproxy"
+                    }),
                     format!("{:.2}", it.p50_ms),
                     format!("{:.2}", it.p99_ms),
                     format!("{:.1}", it.cpu_us_per_request),

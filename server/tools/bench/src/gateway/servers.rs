@@ -6,140 +6,232 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
-use super::{ACCESS_LOG_ROW, GatewayArguments, TLS_ROW};
-use crate::process::{MemberProcesses, ProcessSpec, free_ports, loopback};
-
-/// The backend's response body: a page of records, as from a typical API.
-fn backend_body() -> String {
-    let records: Vec<_> = (0..10)
-        .map(|id| json!({"id": id, "name": format!("Record {id}"), "tags": ["one", "two"], "price": 10.5, "stock": {"here": 3, "there": 12}}))
-        .collect();
-    json!({"page": 1, "records": records, "total": 10}).to_string()
-}
-
-/// The HS256 key that both gateways use to validate the benchmark's token, which in practice never expires.
-const SIGNING_KEY: &str = "bm90LWEtc2VjcmV0LW9ubHktYS1iZW5jaG1hcmstMDE";
-
-pub struct NginxBackend {
-    pub address: SocketAddr,
-    token: String,
-    _nginx: MemberProcesses,
-}
-
-impl NginxBackend {
-    pub async fn start(arguments: &GatewayArguments) -> Result<Self> {
-        let address = loopback(*free_ports(1)?.first().context("a port")?);
-        let dir = arguments.dir.join("nginx");
-        std::fs::create_dir_all(dir.join("temp"))?;
-        let dir = dir.canonicalize()?;
-        let temp_paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
-            .map(|it| format!("{it}_temp_path {}/temp/{it};", dir.display()))
-            .join("\n");
-        let text = format!(
-            "daemon off;\nmaster_process off;\npid {0}/pid;\nerror_log {0}/error.log;\nevents {{ worker_connections 4096; }}\nhttp {{\n{temp_paths}\naccess_log off;\nkeepalive_requests 100000000;\nserver {{ listen {address}; location / {{ default_type application/json; return 200 '{1}'; }} }} }}\n",
-            dir.display(),
-            backend_body()
-        );
-        let file = dir.join("nginx.conf");
-        std::fs::write(&file, text)?;
-        let flags = [
-            "-p",
-            &dir.display().to_string(),
-            "-c",
-            &file.display().to_string(),
-        ]
-        .map(str::to_owned)
-        .to_vec();
-        let nginx = process_spec("nginx", &arguments.nginx, flags, dir.join("log"));
-        let mut nginx = MemberProcesses::new(vec![nginx]);
-        nginx.start_all()?;
-        let backend = NginxBackend {
-            address,
-            token: super::bare_proxy::sign_token(SIGNING_KEY)?,
-            _nginx: nginx,
-        };
-        super::load::wait_until_serving(&format!("http://{address}/"), &backend.token).await?;
-        Ok(backend)
-    }
-
-    pub fn token(&self) -> &str {
-        &self.token
-    }
-}
+use super::GatewayArguments;
+use super::fixtures::Fixtures;
+use super::rows::{Row, Transport};
+use crate::process::{ProcessSpec, free_ports, loopback};
 
 /// A gateway or proxy that is measured.
 pub struct ServerUnderTest {
     pub name: &'static str,
-    /// The benchmark cases that the server supports. Empty means all.
-    rows: &'static [&'static str],
-    program: fn(&GatewayArguments) -> Option<&Path>,
-    /// Writes the server's configuration, and returns the command-line arguments that load it.
-    configure: fn(&ServerSetup<'_>) -> Result<Vec<String>>,
+    /// Whether the server is a gateway, and so can do the work of every row.
+    is_gateway: bool,
+    pub is_available: fn(&GatewayArguments) -> bool,
+    /// Writes the server's configuration, and returns its processes. The first is the one whose use of CPU and memory counts.
+    pub processes: fn(&ServerSetup<'_>) -> Result<Vec<ProcessSpec>>,
 }
 
+#[derive(Clone, Copy)]
 pub struct ServerSetup<'s> {
-    arguments: &'s GatewayArguments,
-    row: &'s str,
-    backend: SocketAddr,
-    listen: SocketAddr,
+    pub arguments: &'s GatewayArguments,
+    pub fixtures: &'s Fixtures,
+    pub row: &'s Row,
+    pub listen: SocketAddr,
+    pub transport: Transport,
 }
 
-const PLAIN_PROXY_ROWS: &[&str] = &["no-op", TLS_ROW, "json"];
+const EMBEDDED: &[&str] = &["--gateway", "embedded"];
 
 /// All servers, in the order in which they are measured.
-pub static SERVERS: [ServerUnderTest; 7] = [
+pub static SERVERS: [ServerUnderTest; 8] = [
     ServerUnderTest {
         name: "ours",
-        rows: &[],
-        program: |it| Some(&it.node),
-        configure: |setup| setup.write_krakend_config(&["run", "--gateway", "embedded"]),
+        is_gateway: true,
+        is_available: |_| true,
+        processes: |setup| {
+            Ok(vec![setup.gateway(
+                &setup.arguments.node,
+                EMBEDDED,
+                json!({}),
+            )?])
+        },
     },
     ServerUnderTest {
         name: "other",
-        rows: &[],
-        program: |it| it.other_node.as_deref(),
-        configure: |setup| setup.write_krakend_config(&["run", "--gateway", "embedded"]),
+        is_gateway: true,
+        is_available: |arguments| arguments.other_node.is_some(),
+        processes: |setup| {
+            let node = setup
+                .arguments
+                .other_node
+                .as_ref()
+                .context("another node")?;
+            Ok(vec![setup.gateway(node, EMBEDDED, json!({}))?])
+        },
     },
     ServerUnderTest {
         name: "krakend",
-        rows: &[],
-        program: |it| it.krakend.as_deref(),
-        configure: |setup| setup.write_krakend_config(&["run"]),
+        is_gateway: true,
+        is_available: |arguments| arguments.krakend.is_some(),
+        processes: |setup| Ok(vec![setup.gateway(setup.krakend()?, &[], json!({}))?]),
     },
     ServerUnderTest {
         name: "metered",
-        rows: PLAIN_PROXY_ROWS,
-        program: |it| it.krakend.as_deref(),
-        configure: |setup| setup.write_krakend_config_with(&["run"], backend_metrics()?),
+        is_gateway: false,
+        is_available: |arguments| arguments.krakend.is_some(),
+        processes: |setup| {
+            Ok(vec![setup.gateway(
+                setup.krakend()?,
+                &[],
+                backend_metrics()?,
+            )?])
+        },
     },
     ServerUnderTest {
         name: "door",
-        rows: PLAIN_PROXY_ROWS,
-        program: |it| it.krakend.as_ref().map(|_| it.node.as_path()),
-        configure: |setup| {
-            let krakend = setup.arguments.krakend.as_ref().context("a KrakenD")?;
-            let krakend = krakend.display().to_string();
-            setup.write_krakend_config(&["run", "--gateway", "krakend", "--krakend-bin", &krakend])
+        is_gateway: false,
+        is_available: |arguments| arguments.krakend.is_some(),
+        processes: |setup| {
+            let krakend = setup.krakend()?.display().to_string();
+            let flags = ["--gateway", "krakend", "--krakend-bin", &krakend];
+            Ok(vec![setup.gateway(
+                &setup.arguments.node,
+                &flags,
+                json!({}),
+            )?])
+        },
+    },
+    ServerUnderTest {
+        name: "ha-door",
+        is_gateway: false,
+        is_available: |arguments| arguments.krakend.is_some() && arguments.haproxy.is_some(),
+        processes: |setup| {
+            let behind = ServerSetup {
+                listen: free_address()?,
+                transport: Transport::Plain,
+                ..*setup
+            };
+            let krakend = behind.gateway(setup.krakend()?, &[], json!({}))?;
+            Ok(vec![setup.haproxy(behind.listen, "")?, krakend])
         },
     },
     ServerUnderTest {
         name: "haproxy",
-        rows: PLAIN_PROXY_ROWS,
-        program: |it| it.haproxy.as_deref(),
-        configure: |setup| setup.write_haproxy_config(),
+        is_gateway: false,
+        is_available: |arguments| arguments.haproxy.is_some(),
+        processes: |setup| {
+            let mut rules = format!("  http-request set-path {}\n", setup.row.backend_path());
+            if setup.row.has_rs256_tokens() {
+                let key = setup.fixtures.rsa.public_key_file.display();
+                rules += &format!(
+                    "  http-request deny deny_status 401 unless {{ http_auth_bearer,jwt_verify(RS256,\"{key}\") -m int 1 }}\n"
+                );
+            }
+            Ok(vec![setup.haproxy(setup.row.backend, &rules)?])
+        },
     },
     ServerUnderTest {
         name: "bare",
-        rows: &["no-op", "json", "merge"],
-        program: |_| None,
-        configure: |setup| {
-            let (listen, backend) = (setup.listen.to_string(), setup.backend.to_string());
-            Ok(["bare-proxy", "--listen", &listen, "--backend", &backend]
-                .map(str::to_owned)
-                .to_vec())
+        is_gateway: false,
+        is_available: |_| true,
+        processes: |setup| {
+            let listen = setup.listen.to_string();
+            let backend = setup.row.backend.to_string();
+            let flags = ["bare-proxy", "--listen", &listen, "--backend", &backend];
+            Ok(vec![setup.process(&std::env::current_exe()?, &flags)])
         },
     },
 ];
+
+impl ServerUnderTest {
+    pub fn supports(&self, row: &Row) -> bool {
+        self.is_gateway || row.peers.contains(&self.name)
+    }
+}
+
+pub fn free_address() -> Result<SocketAddr> {
+    Ok(loopback(*free_ports(1)?.first().context("a port")?))
+}
+
+impl ServerSetup<'_> {
+    fn krakend(&self) -> Result<&Path> {
+        self.arguments.krakend.as_deref().context("a KrakenD")
+    }
+
+    fn process(&self, program: &Path, flags: &[&str]) -> ProcessSpec {
+        let name = program.file_name().unwrap_or_default().to_string_lossy();
+        let log = self.fixtures.dir.join(format!("{name}.log"));
+        // The access log of earlier rounds would fill the disk.
+        let _ = std::fs::remove_file(&log);
+        process_spec(
+            &name,
+            program,
+            flags.iter().map(|flag| (*flag).to_owned()).collect(),
+            log,
+        )
+    }
+
+    /// KrakenD or a node, with the row's configuration and further namespaces of the service.
+    fn gateway(&self, program: &Path, flags: &[&str], mut service: Value) -> Result<ProcessSpec> {
+        service["telemetry/logging"] = json!({"level": "CRITICAL", "stdout": true});
+        service["router"] = json!({"disable_access_log": true});
+        for (name, options) in self.row.service.as_object().into_iter().flatten() {
+            service[name] = options.clone();
+        }
+        let mut document = json!({
+            "version": 3,
+            "listen_ip": self.listen.ip(),
+            "port": self.listen.port(),
+            "timeout": "20s",
+            "host": [format!("http://{}", self.row.backend)],
+            "extra_config": service,
+            "endpoints": self.row.endpoints,
+        });
+        if let Some(pem) = self.certificate()? {
+            document["tls"] = json!({"keys": [{"public_key": pem, "private_key": pem}]});
+        }
+        let file = self.fixtures.dir.join("krakend.json");
+        std::fs::write(&file, document.to_string())?;
+        Ok(self.process(
+            program,
+            &[&["run", "-c", &file.display().to_string()], flags].concat(),
+        ))
+    }
+
+    /// A PEM file with a certificate and its key. `None` without TLS.
+    fn certificate(&self) -> Result<Option<PathBuf>> {
+        match self.transport {
+            Transport::Plain => Ok(None),
+            Transport::NewTls => Ok(Some(self.fixtures.rsa.tls_file.clone())),
+            Transport::Tls => {
+                let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
+                let file = self.fixtures.dir.join("tls.pem");
+                std::fs::write(
+                    &file,
+                    generated.cert.pem() + &generated.signing_key.serialize_pem(),
+                )?;
+                Ok(Some(file))
+            }
+        }
+    }
+
+    fn haproxy(&self, backend: SocketAddr, rules: &str) -> Result<ProcessSpec> {
+        let tls = self
+            .certificate()?
+            .map(|file| format!(" ssl crt {}", file.display()));
+        let tls = tls.unwrap_or_default();
+        let listen = self.listen;
+        let text = format!(
+            "global
+  maxconn 6000
+defaults
+  mode http
+  timeout connect 9s
+  timeout client 30s
+  timeout server 30s
+  http-reuse always
+listen proxy
+  bind {listen}{tls}
+  option forwardfor
+{rules}  server one {backend}
+"
+        );
+        let file = self.fixtures.dir.join("haproxy.cfg");
+        std::fs::write(&file, text)?;
+        let program = self.arguments.haproxy.as_ref().context("an HAProxy")?;
+        Ok(self.process(program, &["-db", "-f", &file.display().to_string()]))
+    }
+}
 
 /// The metrics that a node enables in its KrakenD. Measuring them alone separates their cost from the front proxy's.
 fn backend_metrics() -> Result<Value> {
@@ -151,119 +243,6 @@ fn backend_metrics() -> Result<Value> {
         "layers": {"global": off, "proxy": off, "backend": backend},
         "exporters": {"prometheus": [{"name": "bench", "listen_ip": "127.0.0.1", "port": port}]},
     }}))
-}
-
-impl ServerUnderTest {
-    pub fn is_available(&self, arguments: &GatewayArguments) -> bool {
-        self.name == "bare" || (self.program)(arguments).is_some()
-    }
-
-    pub fn supports_row(&self, row: &str) -> bool {
-        self.rows.is_empty() || self.rows.contains(&row)
-    }
-
-    pub fn prepare(
-        &self,
-        arguments: &GatewayArguments,
-        backend: &NginxBackend,
-        row: &str,
-    ) -> Result<(ProcessSpec, SocketAddr)> {
-        let listen = loopback(*free_ports(1)?.first().context("a port")?);
-        let setup = ServerSetup {
-            arguments,
-            row,
-            backend: backend.address,
-            listen,
-        };
-        let program = match (self.program)(arguments) {
-            Some(program) => program.to_owned(),
-            None => std::env::current_exe().context("find this program's own path")?,
-        };
-        let log = arguments.dir.join(format!("{}.log", self.name));
-        let spec = process_spec(self.name, &program, (self.configure)(&setup)?, log);
-        Ok((spec, listen))
-    }
-}
-
-impl ServerSetup<'_> {
-    /// Writes the configuration that KrakenD and the embedded gateway share, and returns the command-line arguments.
-    fn write_krakend_config(&self, arguments: &[&str]) -> Result<Vec<String>> {
-        self.write_krakend_config_with(arguments, json!({}))
-    }
-
-    /// Like `write_krakend_config`, with additional service-level `extra_config` namespaces.
-    fn write_krakend_config_with(
-        &self,
-        arguments: &[&str],
-        mut service: Value,
-    ) -> Result<Vec<String>> {
-        let keys = self.arguments.dir.join("keys.json");
-        let key =
-            json!({"keys": [{"kty": "oct", "kid": "bench", "alg": "HS256", "k": SIGNING_KEY}]});
-        std::fs::write(&keys, key.to_string())?;
-        let backend = |path: &str, group: &str| json!({"url_pattern": path, "group": group});
-        let endpoint = |path: &str, extra: Value| json!({"endpoint": path, "backend": [backend("/", "")], "extra_config": extra});
-        service["telemetry/logging"] = json!({"level": "CRITICAL", "stdout": true});
-        if self.row == ACCESS_LOG_ROW {
-            service["telemetry/logging"]["access_log_format"] = "json".into();
-        } else {
-            service["router"] = json!({"disable_access_log": true});
-        }
-        if self.row == "cors" {
-            service["security/cors"] =
-                json!({"allow_origins": ["http://example.com"], "allow_methods": ["GET"]});
-        }
-        let mut document = json!({
-            "version": 3,
-            "host": [format!("http://{}", self.backend)],
-            "extra_config": service,
-            "endpoints": [
-                {"endpoint": "/no-op", "output_encoding": "no-op", "backend": [{"url_pattern": "/", "encoding": "no-op"}]},
-                endpoint("/json", json!({})),
-                {"endpoint": "/merge", "backend": [backend("/a", "a"), backend("/b", "b"), backend("/c", "c")]},
-                endpoint("/cors", json!({})),
-                endpoint("/limited", json!({"qos/ratelimit/router": {"max_rate": 1e9, "client_max_rate": 1e9, "strategy": "ip"}})),
-                endpoint("/token", json!({"auth/validator": {"alg": "HS256", "jwk_local_path": keys, "disable_jwk_security": true}})),
-            ],
-        });
-        if let Some(pem) = self.certificate()? {
-            document["tls"] = json!({"keys": [{"public_key": pem, "private_key": pem}]});
-        }
-        let file = self.arguments.dir.join("krakend.json");
-        std::fs::write(&file, document.to_string())?;
-        let mut all: Vec<String> = arguments.iter().map(|it| (*it).to_owned()).collect();
-        all.extend(["-c".to_owned(), file.display().to_string()]);
-        all.extend(["-p".to_owned(), self.listen.port().to_string()]);
-        Ok(all)
-    }
-
-    /// Writes a PEM file with a certificate and its key. Returns `None` except in the TLS case.
-    fn certificate(&self) -> Result<Option<PathBuf>> {
-        if self.row != TLS_ROW {
-            return Ok(None);
-        }
-        let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
-        let file = self.arguments.dir.join("tls.pem");
-        std::fs::write(
-            &file,
-            generated.cert.pem() + &generated.signing_key.serialize_pem(),
-        )?;
-        Ok(Some(file))
-    }
-
-    fn write_haproxy_config(&self) -> Result<Vec<String>> {
-        let tls = self
-            .certificate()?
-            .map(|it| format!(" ssl crt {}", it.display()));
-        let tls = tls.unwrap_or_default();
-        let text = format!(
-            "global\n  nbthread 2\n  maxconn 4096\ndefaults\n  mode http\n  timeout connect 5s\n  timeout client 30s\n  timeout server 30s\n  http-reuse always\nfrontend in\n  bind {}{tls}\n  default_backend out\nbackend out\n  server one {}\n",
-            self.listen, self.backend
-        );
-        let file = self.arguments.dir.join("haproxy.cfg");
-        std::fs::write(&file, text)?;
-        Ok(vec!["-db".into(), "-f".into(), file.display().to_string()])
-    }
 }
 
 /// Returns the `LD_LIBRARY_PATH` assignment with which a binary from an unpacked package finds its libraries.
