@@ -74,6 +74,7 @@ async fn a_refused_upload_is_not_reset_together_with_its_response() {
     for _ in 0..20 {
         let mut client = begin_upload(&gateway).await;
         assert_eq!(await_stream(&mut client, 1).await, responded(403));
+        tokio::time::sleep(Duration::from_millis(100)).await;
         let mut kinds = Vec::new();
         for _ in 0..3 {
             write_frame(&mut client, PING, 0, 0, &[0; 8]).await;
