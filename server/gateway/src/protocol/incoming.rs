@@ -111,7 +111,7 @@ impl From<RequestBodyError> for io::Error {
 }
 
 /// The deadlines for a request body. A stall counts only while the body's reader waits, so a slow backend is not blamed on the client.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct BodyDeadlines {
     /// The time at which `read_timeout` expires.
     read_deadline: Option<Instant>,

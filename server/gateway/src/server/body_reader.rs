@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::session::Http1Session;
@@ -30,10 +30,12 @@ pub(super) struct RequestBodyReader {
 }
 
 impl RequestBodyReader {
-    pub(super) fn new(
+    /// A small body that has arrived is passed on at once, so that a backend gets it with the head in one write.
+    pub(super) fn new<S: AsyncRead + Unpin>(
         head: &RequestHead,
-        buffered_bytes: usize,
+        session: &mut Http1Session<S>,
         deadlines: BodyDeadlines,
+        cx: &mut Context<'_>,
     ) -> (Self, IncomingBody) {
         let mut reader = Self {
             decoder: head.body_decoder,
@@ -45,8 +47,16 @@ impl RequestBodyReader {
         if reader.decoder.is_done() {
             return (reader, IncomingBody::Empty);
         }
-        let (sender, receiver) = http1::body_channel(head.body_decoder.remaining(), buffered_bytes);
-        reader.sender = Some(sender);
+        let small_body = take_small_body(head, session, cx);
+        let buffered = small_body.as_deref().unwrap_or(&session.read_buffer);
+        let (sender, receiver) = http1::body_channel(head.body_decoder.remaining(), buffered.len());
+        if let Some(body) = small_body {
+            sender.send(body);
+            sender.end(Ok(()));
+            reader.decoder = BodyDecoder::EMPTY;
+        } else {
+            reader.sender = Some(sender);
+        }
         (reader, IncomingBody::Http1(receiver))
     }
 
@@ -113,7 +123,7 @@ impl RequestBodyReader {
         &mut self,
         session: &mut Http1Session<S>,
         cx: &mut Context<'_>,
-    ) -> Poll<io::Result<Option<bytes::Bytes>>> {
+    ) -> Poll<io::Result<Option<Bytes>>> {
         loop {
             let chunk = ready!(self.decoder.poll_decode(&mut session.read_buffer, cx));
             let chunk = chunk.map_err(|_| RequestBodyError::Malformed)?;
@@ -168,6 +178,30 @@ impl RequestBodyReader {
         }
         Poll::Ready(Ok(()))
     }
+}
+
+/// Returns the whole body if it fits into one chunk and can be read without waiting.
+fn take_small_body<S: AsyncRead + Unpin>(
+    head: &RequestHead,
+    session: &mut Http1Session<S>,
+    cx: &mut Context<'_>,
+) -> Option<Bytes> {
+    let length = usize::try_from(head.body_decoder.remaining()?).ok()?;
+    let buffer = &mut session.read_buffer;
+    // If no byte came with the head, the client may be stalling, and gets no buffer yet.
+    if length > MAX_CHUNK_BYTES || head.expects_continue || buffer.is_empty() {
+        return None;
+    }
+    if buffer.len() < length {
+        // The spare byte makes the read a short one, from which Tokio learns that the socket is empty.
+        buffer.reserve(length - buffer.len() + 1);
+        // A failed connection also fails the next read, which reports it.
+        let _ = http1::poll_fill(&mut session.stream, buffer, 0, cx);
+    }
+    if buffer.len() < length {
+        return None;
+    }
+    Some(buffer.split_to(length).freeze())
 }
 
 /// Reads ahead to detect that the client has closed its sending side. Becomes ready only when that happens, and only once.

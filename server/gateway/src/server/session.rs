@@ -283,7 +283,8 @@ impl<S: ClientStream> Http1Session<S> {
             read_deadline.map(|timeout| request_started.unwrap_or_else(Instant::now) + timeout);
         let body_deadlines = BodyDeadlines::new(read_deadline, client.send_timeout);
         let (mut body_reader, body) =
-            RequestBodyReader::new(&head, self.read_buffer.len(), body_deadlines);
+            poll_fn(|cx| Poll::Ready(RequestBodyReader::new(&head, self, body_deadlines, cx)))
+                .await;
         let (method, version) = (head.parts.method.clone(), head.parts.version);
         let mut handling = pin!(client.handle(Request::from_parts(head.parts, body))?);
         let mut probe = HalfCloseProbe::default();

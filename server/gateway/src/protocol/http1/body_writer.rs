@@ -126,11 +126,12 @@ where
                 Poll::Ready(None) => self.body = None,
                 Poll::Ready(Some(Err(error))) => return Err(io::Error::other(error)),
                 Poll::Ready(Some(Ok(frame))) => {
-                    if let Ok(data) = frame.into_data() {
-                        framing.push(data, out);
-                    }
+                    let data = frame.into_data().unwrap_or_default();
                     if body.is_end_stream() {
+                        framing.push_last(data, out);
                         self.body = None;
+                    } else {
+                        framing.push(data, out);
                     }
                 }
             }

@@ -4,13 +4,13 @@ use std::borrow::Cow;
 use std::io;
 
 use bytes::Bytes;
-use http::header::{self, HeaderMap, HeaderName, HeaderValue};
+use http::header::{self, HeaderMap, HeaderValue};
 use http::{Method, Request, Response, StatusCode, Uri, Version, request, response};
 use httparse::{EMPTY_HEADER, Header, ParserConfig, Status};
 use memchr::memchr;
 use percent_encoding::percent_encode_byte;
 
-use super::BodyDecoder;
+use super::{BodyDecoder, header_names};
 use crate::protocol::{MAX_HEADERS, header_values};
 
 /// The number of header slots on the stack. Nearly all heads have fewer headers, and initialising more slots would slow down
@@ -108,8 +108,7 @@ fn convert_headers(
         has_keep_alive: false,
     };
     for Header { name, value } in parsed {
-        let name =
-            HeaderName::from_bytes(name.as_bytes()).map_err(|_| HeaderParseError::Malformed)?;
+        let name = header_names::parse(name).ok_or(HeaderParseError::Malformed)?;
         // A folded value has a line break, which no header value may hold.
         let value = HeaderValue::from_maybe_shared(head.slice_ref(value))
             .or_else(|_| HeaderValue::from_bytes(&unfold(value)))

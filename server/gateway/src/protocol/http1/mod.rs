@@ -8,6 +8,7 @@ mod body_channel;
 mod body_decoder;
 mod body_writer;
 mod head;
+mod header_names;
 mod write;
 mod write_buffer;
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::header::{self, HeaderName, HeaderValue};
 use http::{Method, StatusCode, Version, response};
 
-use super::{WriteBuffer, parse_content_length};
+use super::{WriteBuffer, header_names, parse_content_length};
 
 /// The way in which the end of an outgoing body is marked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,11 +32,20 @@ impl BodyFraming {
                 out.push(data, b"");
             }
             BodyFraming::Chunked => {
-                write_hex(data.len(), out.inline_mut());
-                out.inline_mut().extend_from_slice(b"\r\n");
+                write_chunk_size(data.len(), out.inline_mut());
                 out.push(data, b"\r\n");
             }
         }
+    }
+
+    /// Like [`Self::push`] for the body's last data. The end of a chunked body is queued with it, which saves a write.
+    pub fn push_last(&mut self, data: Bytes, out: &mut WriteBuffer) {
+        if *self != BodyFraming::Chunked || data.is_empty() {
+            return self.push(data, out);
+        }
+        write_chunk_size(data.len(), out.inline_mut());
+        out.push(data, b"\r\n0\r\n\r\n");
+        *self = BodyFraming::Length(0);
     }
 
     /// Ends the body. Returns false if it is shorter than declared: the peer would then read the next message as the rest of this
@@ -52,12 +61,13 @@ impl BodyFraming {
     }
 }
 
-fn write_hex(number: usize, out: &mut Vec<u8>) {
+fn write_chunk_size(number: usize, out: &mut Vec<u8>) {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let digits = (usize::BITS - number.leading_zeros()).div_ceil(4).max(1);
     for digit in (0..digits).rev() {
         out.push(DIGITS[number >> (4 * digit) & 15]);
     }
+    out.extend_from_slice(b"\r\n");
 }
 
 /// Writes a response head. `size` is the size of the body, if it is known. Returns the body's framing, or `None` if the client
@@ -159,45 +169,10 @@ pub fn write_content_length(length: u64, out: &mut Vec<u8>) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Writes a header with its name capitalised as in Go (`X-Request-Id`), because some scripts depend on that spelling.
 pub fn write_header(name: &HeaderName, value: &HeaderValue, out: &mut Vec<u8>) {
-    match name.as_str() {
-        // Most exchanges have these.
-        "accept" => out.extend_from_slice(b"Accept: "),
-        "accept-encoding" => out.extend_from_slice(b"Accept-Encoding: "),
-        "accept-language" => out.extend_from_slice(b"Accept-Language: "),
-        "authorization" => out.extend_from_slice(b"Authorization: "),
-        "cache-control" => out.extend_from_slice(b"Cache-Control: "),
-        "content-length" => out.extend_from_slice(b"Content-Length: "),
-        "content-type" => out.extend_from_slice(b"Content-Type: "),
-        "cookie" => out.extend_from_slice(b"Cookie: "),
-        "date" => out.extend_from_slice(b"Date: "),
-        "last-modified" => out.extend_from_slice(b"Last-Modified: "),
-        "referer" => out.extend_from_slice(b"Referer: "),
-        "server" => out.extend_from_slice(b"Server: "),
-        "user-agent" => out.extend_from_slice(b"User-Agent: "),
-        "x-forwarded-for" => out.extend_from_slice(b"X-Forwarded-For: "),
-        "x-forwarded-host" => out.extend_from_slice(b"X-Forwarded-Host: "),
-        "x-krakend" => out.extend_from_slice(b"X-Krakend: "),
-        "x-krakend-completed" => out.extend_from_slice(b"X-Krakend-Completed: "),
-        other => write_capitalised(other.as_bytes(), out),
-    }
+    header_names::write(name, out);
     out.extend_from_slice(value.as_bytes());
     out.extend_from_slice(b"\r\n");
-}
-
-fn write_capitalised(name: &[u8], out: &mut Vec<u8>) {
-    let start = out.len();
-    out.extend_from_slice(name);
-    if let Some((first, rest)) = out[start..].split_first_mut() {
-        first.make_ascii_uppercase();
-        for (letter, previous) in rest.iter_mut().zip(name) {
-            if *previous == b'-' {
-                letter.make_ascii_uppercase();
-            }
-        }
-    }
-    out.extend_from_slice(b": ");
 }
 
 /// Length of `Thu, 01 Jan 1970 00:00:00 GMT`.
@@ -255,6 +230,17 @@ mod tests {
         ] {
             assert_eq!(encode(framing, &data), (text.to_owned(), is_complete));
         }
+    }
+
+    #[test]
+    fn the_last_chunk_ends_the_body_once() {
+        let mut framing = BodyFraming::Chunked;
+        let mut out = WriteBuffer::default();
+        framing.push_last(Bytes::from_static(b"ab"), &mut out);
+        let expected = b"2\r\nab\r\n0\r\n\r\n";
+        assert_eq!(out.inline_mut(), expected);
+        assert!(framing.end(&mut out));
+        assert_eq!(out.inline_mut(), expected);
     }
 
     #[test]

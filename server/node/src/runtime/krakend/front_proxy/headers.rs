@@ -8,6 +8,8 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use super::tls_termination::FORWARDED_PROTO;
 
 pub(crate) const CLIENT_ADDRESS: &str = "x-krakend-node-client";
+const CLIENT_ADDRESS_NAME: HeaderName = HeaderName::from_static(CLIENT_ADDRESS);
+const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 static HOP_BY_HOP: [HeaderName; 8] = [
     CONNECTION,
     TE,
@@ -38,9 +40,9 @@ pub(super) fn prepare_request(
     strip_hop_by_hop(headers);
     // The front proxy has already sent `100 Continue` itself.
     headers.remove(EXPECT);
-    if let Ok(value) = HeaderValue::from_str(&client.to_string()) {
-        headers.insert(CLIENT_ADDRESS, value.clone());
-        headers.entry("x-forwarded-for").or_insert(value);
+    if let Ok(value) = HeaderValue::try_from(client.to_string()) {
+        headers.insert(CLIENT_ADDRESS_NAME, value.clone());
+        headers.entry(X_FORWARDED_FOR).or_insert(value);
     }
     if needs_forwarded_proto {
         headers.insert(FORWARDED_PROTO, HeaderValue::from_static("https"));
