@@ -272,3 +272,26 @@ impl Drop for ClientGuard {
         self.0.clients.fetch_sub(1, Relaxed);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::{CheckStrictness, parse};
+
+    #[test]
+    fn only_simultaneous_calls_count_towards_the_sockets_of_a_request() {
+        let backends = vec![json!({"host": ["http://a:80"], "url_pattern": "/"}); 4];
+        let endpoint = json!({"endpoint": "/a", "concurrent_calls": 2, "backend": backends});
+        let document = json!({"version": 3, "endpoints": [endpoint]}).to_string();
+        let (config, _) = parse(document.as_bytes(), CheckStrictness::Strict).expect("valid");
+        for (is_sequential, own, foreign) in [(false, 9, 7), (true, 3, 1)] {
+            let admission = Arc::<Admission>::default()
+                .for_endpoint(&config.endpoints[0], is_sequential)
+                .in_front_of_krakend();
+            assert_eq!(admission.sockets_per_request, own);
+            assert_eq!(admission.foreign_sockets, foreign);
+        }
+    }
+}
