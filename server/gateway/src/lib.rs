@@ -41,7 +41,7 @@ pub use check::{
     KrakendCheckResult, MAX_DOCUMENT_BYTES, ServingEdition, acceptance_advice, check, check_files,
     check_new, check_new_before_krakend, coerce_like_krakend, dropped_protections,
     embedded_only_features, health_route, ignored_features, is_root_key, may_have_wildcards, parse,
-    parse_routes,
+    parse_routes, sanitize_host,
 };
 pub use config::tls::TlsError;
 pub use config::tls::server_settings::TlsSettings;

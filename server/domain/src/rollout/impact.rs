@@ -41,6 +41,8 @@ pub struct EndpointImpact {
     pub former_backends: Vec<String>,
     /// The backends that the endpoint did not call before.
     pub added_backends: Vec<String>,
+    /// The hosts that the change adds to the endpoint, as statistics label them.
+    pub added_hosts: Vec<String>,
     /// The added backends of which it is known which former backend they replace.
     pub replaced_backends: Vec<BackendReplacement>,
     /// If the old and the new version serve the same requests under different paths, the counterpart of this endpoint's path. The
@@ -88,6 +90,7 @@ pub(super) static UNKNOWN_IMPACT: EndpointImpact = EndpointImpact {
     backends: Vec::new(),
     former_backends: Vec::new(),
     added_backends: Vec::new(),
+    added_hosts: Vec::new(),
     replaced_backends: Vec::new(),
     alias_path: None,
 };

@@ -60,6 +60,8 @@ pub use step::RolloutStep;
 
 /// The feature level that introduced staged rollouts and labels.
 pub const ROLLOUT_LEVEL: u32 = 11;
+/// The feature level from which a rollout can store findings that no status code shows.
+pub const EVIDENCE_LEVEL: u32 = 14;
 /// How long the fleet is still monitored for regressions after a rollout has completed.
 pub const WATCH_MS: u64 = 3_600_000;
 

@@ -151,6 +151,12 @@ pub enum RolloutReason {
         new: RequestRatio,
         old: RequestRatio,
     },
+    /// A host that the change adds fails its calls, while the backend's other hosts serve the clients.
+    DeadHost {
+        subject: FindingSubject,
+        host: String,
+        calls: RequestRatio,
+    },
 }
 
 impl RolloutReason {
@@ -161,7 +167,7 @@ impl RolloutReason {
             Self::Refused { .. } => "refused",
             Self::Late { .. } => "late",
             Self::Lost { .. } => "lost",
-            Self::Errors { .. } | Self::Incomplete { .. } => "errors",
+            Self::Errors { .. } | Self::Incomplete { .. } | Self::DeadHost { .. } => "errors",
             Self::Overload { slower_than_ms, .. } => slower_than_ms.map_or("errors", |_| "slow"),
             Self::ClientErrors { .. } | Self::Abandoned { .. } => "client-errors",
             Self::Redirects { .. } => "redirects",
@@ -201,6 +207,7 @@ impl RolloutReason {
             | Self::RemovedInUse { subject, .. }
             | Self::Overload { subject, .. }
             | Self::Incomplete { subject, .. }
+            | Self::DeadHost { subject, .. }
             | Self::Abandoned { subject, .. }
             | Self::RejectionsGone { subject, .. }
             | Self::Slow { subject, .. }
@@ -254,6 +261,7 @@ impl RolloutReason {
             | Self::Abandoned { .. }
             | Self::CheckFailed { .. }
             | Self::CheckUnreachable { .. } => super::JUDGE_LEVEL,
+            Self::DeadHost { .. } => super::EVIDENCE_LEVEL,
             _ => super::ROLLOUT_LEVEL,
         }
     }
@@ -350,6 +358,15 @@ impl fmt::Display for RolloutReason {
                 shares(subject, new, "get 401, 403 or 429", old)?;
                 f.write_str("; was a validator or a rate limit lost?")
             }
+            Self::DeadHost {
+                subject,
+                host,
+                calls,
+            } => write!(
+                f,
+                "{subject}: the added host {host} failed {} of {} calls, while the other hosts work; is it mistyped?",
+                calls.count, calls.total
+            ),
             Self::NotPrepared { node, text } => write!(f, "{} cannot take it: {text}", node.name),
             Self::Refused { node, text } => write!(f, "{} refused it: {text}", node.name),
             Self::Late { node, deadline_s } => {

@@ -46,6 +46,7 @@ pub use exposed_routes::may_have_wildcards;
 pub use files::check_files;
 pub use ignored_features::{IgnoredFeature, ServingEdition, ignored_features};
 pub use krakend_check::KrakendCheckResult;
+pub use paths::sanitize_host;
 pub use report::{CheckStrictness, ConfigReport, Finding, FindingGroup, FindingSeverity};
 pub use router::health_route;
 pub use source::MAX_DOCUMENT_BYTES;

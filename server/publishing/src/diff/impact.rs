@@ -11,6 +11,7 @@ use krakend_gateway::NO_ROUTE;
 use serde_json::{Value, json};
 
 use super::backend_pairs::replacements;
+use super::hosts::{KnownHostSets, host_sets};
 use super::normalized::{NormalizedDocument, remove_keys};
 
 /// Keys that cannot make a backend reject a request.
@@ -68,6 +69,7 @@ pub fn impact(old: Value, new: Value, change: RolloutChange) -> ChangeImpact {
         ),
         ..EndpointImpact::default()
     };
+    let known_hosts = KnownHostSets::of(&old);
     let between = |before, after| {
         let [old_patterns, new_patterns] = [before, after].map(url_patterns);
         let former = old_patterns.iter().filter(|it| !new_patterns.contains(it));
@@ -90,6 +92,8 @@ pub fn impact(old: Value, new: Value, change: RolloutChange) -> ChangeImpact {
             mirrors_backend_status: mirrors_backend_status(after),
             former_backends: former.cloned().collect(),
             added_backends: added.cloned().collect(),
+            added_hosts: known_hosts
+                .added(&host_sets(before, &old.root), &host_sets(after, &new.root)),
             replaced_backends: replacements(before, after),
             backends: [old_patterns, new_patterns].concat(),
             ..EndpointImpact::default()

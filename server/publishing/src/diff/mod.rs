@@ -6,6 +6,7 @@ mod declarable;
 mod digests;
 mod endpoints;
 mod files;
+mod hosts;
 mod impact;
 mod normalized;
 mod protections;

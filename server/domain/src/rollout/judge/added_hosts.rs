@@ -8,52 +8,80 @@ use super::statistics::BROKEN_SHARE;
 use super::statuses::failed_calls;
 use super::target::JudgeTarget;
 use super::{FindingCollector, JudgeInput};
-use crate::rollout::{FindingKind, RequestRatio, RolloutReason};
+use crate::rollout::{EVIDENCE_LEVEL, FindingKind, RequestRatio, RolloutReason};
 
 /// This many calls to a host that fails them extend the window.
 const MIN_SUSPECT_CALLS: u64 = 2;
+/// This many suffice for a finding when the window cannot be extended further.
+const MIN_FINAL_CALLS: u64 = 3;
 
-/// The finding waits for the window's end, because it hurts no client and the host may be starting.
 pub(super) fn check(
     input: &JudgeInput<'_>,
     backends: &[JudgeTarget<'_>],
     findings: &mut FindingCollector,
 ) {
-    let changes_backends =
-        |(path, method): &(&str, &str)| input.impact.for_endpoint(path, method).backends_changed;
-    let is_broken =
-        |calls: &RequestRatio| calls.total >= MIN_SUSPECT_CALLS && calls.fraction() >= BROKEN_SHARE;
     let is_working = |calls: &RequestRatio| calls.total > 0 && calls.fraction() < 0.5;
-    let known = BTreeSet::from_iter(
+    let called_before = BTreeSet::from_iter(
         backends
             .iter()
             .flat_map(|backend| backend.statistics.baseline_hosts()),
     );
-    let has_window_ended = input.until_ms - input.since_ms >= input.rollout.rules.verify_ms;
     for backend in backends {
-        if !backend.endpoints.iter().any(changes_backends) {
-            continue;
-        }
+        let callers = backend.endpoints.iter();
+        let callers = callers.map(|(path, method)| input.impact.for_endpoint(path, method));
+        let callers = Vec::from_iter(callers.filter(|caller| caller.backends_changed));
         let by_host = backend.statistics.new_by_host(&failed_calls);
-        if !by_host.values().any(is_working) {
+        if callers.is_empty() || !by_host.values().any(is_working) {
             continue;
         }
         for (host, calls) in by_host {
-            if known.contains(host) || !is_broken(&calls) {
+            // The documents do not show a host that comes from a node's variable or from DNS.
+            let mut listed = callers.iter().flat_map(|caller| &caller.added_hosts);
+            if called_before.contains(host) && !listed.any(|added| added == host) {
                 continue;
             }
-            let reason = RolloutReason::Errors {
-                subject: backend.subject.clone(),
-                new: calls,
-                old: RequestRatio::default(),
-            };
-            let is_expected = backend.is_expected(input, FindingKind::Errors);
-            let certainty = if has_window_ended && calls.total >= MIN_BASELINE {
-                FindingCertainty::Confirmed
-            } else {
-                FindingCertainty::Suspected
-            };
-            findings.add(reason, certainty, is_expected);
+            if let Some(certainty) = certainty(input, calls) {
+                let is_expected = backend.is_expected(input, FindingKind::Errors);
+                findings.add(reason(input, backend, host, calls), certainty, is_expected);
+            }
         }
+    }
+}
+
+/// The finding waits for the window's end, because it hurts no client and the host may be starting.
+fn certainty(input: &JudgeInput<'_>, calls: RequestRatio) -> Option<FindingCertainty> {
+    if calls.total < MIN_SUSPECT_CALLS || calls.fraction() < BROKEN_SHARE {
+        return None;
+    }
+    let has_window_ended = input.until_ms - input.since_ms >= input.rollout.rules.verify_ms;
+    let required_calls = if input.may_extend() {
+        MIN_BASELINE
+    } else {
+        MIN_FINAL_CALLS
+    };
+    if has_window_ended && calls.total >= required_calls {
+        return Some(FindingCertainty::Confirmed);
+    }
+    Some(FindingCertainty::Suspected)
+}
+
+fn reason(
+    input: &JudgeInput<'_>,
+    backend: &JudgeTarget<'_>,
+    host: &str,
+    calls: RequestRatio,
+) -> RolloutReason {
+    let subject = backend.subject.clone();
+    if input.state.meta().feature_level < EVIDENCE_LEVEL {
+        return RolloutReason::Errors {
+            subject,
+            new: calls,
+            old: RequestRatio::default(),
+        };
+    }
+    RolloutReason::DeadHost {
+        subject,
+        host: host.to_owned(),
+        calls,
     }
 }

@@ -1,60 +1,85 @@
 //! Tests the judgement of hosts whose failures no client sees.
 
 use super::exemptions::final_phase;
-use super::traffic::TestTraffic;
-use crate::rollout::{ChangeImpact, EndpointImpact, JudgeOptions, RolloutPhase};
+use super::traffic::{ExtraHost, TestTraffic};
+use super::{TestFleet, canary_of_one};
+use crate::rollout::{ChangeImpact, EndpointImpact, JudgeOptions, RolloutOptions, RolloutPhase};
 
-#[test]
-fn only_a_dead_host_that_the_version_adds_fails_it() {
+fn adding(hosts: &[&str]) -> ChangeImpact {
     let impact = EndpointImpact {
         is_changed: true,
         backends_changed: true,
         mirrors_backend_status: true,
-        backends: vec!["/stock".into()],
+        backends: vec!["/stock".into(), "/new".into()],
+        added_hosts: hosts.iter().map(|host| (*host).into()).collect(),
         ..EndpointImpact::default()
     };
-    for (hosts, phase) in [
-        ([None, Some("http://typo")], RolloutPhase::RolledBack),
-        (
-            [Some("http://dead"), Some("http://typo")],
-            RolloutPhase::RolledBack,
-        ),
-        (
-            [Some("http://dead"), Some("http://dead")],
-            RolloutPhase::Complete,
-        ),
+    ChangeImpact([(("/orders".into(), "GET".into()), impact)].into())
+}
+
+fn with_host(name: &'static str, calls: u64, errors: u64) -> TestTraffic {
+    TestTraffic {
+        extra_host: Some(ExtraHost {
+            name,
+            calls,
+            errors,
+        }),
+        ..TestTraffic::healthy()
+    }
+}
+
+/// A fleet whose canary has just got a version that adds the host `http://new`.
+fn started_fleet() -> TestFleet {
+    let mut fleet = TestFleet::new(3, Some(canary_of_one()));
+    fleet.impact = adding(&["http://new"]);
+    fleet.run_each(180, |_, _| TestTraffic::healthy());
+    let published = fleet.publish_with(2, RolloutOptions::default(), JudgeOptions::default());
+    published.expect("published");
+    fleet
+}
+
+fn run(fleet: &mut TestFleet, seconds: u64, on_new_version: &TestTraffic) {
+    fleet.run_each(seconds, |_, version| match version {
+        2 => on_new_version.clone(),
+        _ => TestTraffic::healthy(),
+    });
+}
+
+#[test]
+fn only_a_dead_host_that_the_version_adds_fails_it() {
+    let known = with_host("http://dead", 100, 100);
+    let unknown = with_host("http://typo", 100, 100);
+    let under_new_pattern = TestTraffic {
+        backend: "/new",
+        ..known.clone()
+    };
+    for (listed, traffic, phase) in [
+        (&[][..], &unknown, RolloutPhase::RolledBack),
+        (&["http://dead"], &known, RolloutPhase::RolledBack),
+        (&[], &known, RolloutPhase::Complete),
+        (&[], &under_new_pattern, RolloutPhase::Complete),
     ] {
-        let impact = ChangeImpact([(("/orders".into(), "GET".into()), impact.clone())].into());
-        let traffic = hosts.map(|dead_host| TestTraffic {
-            dead_host,
-            ..TestTraffic::healthy()
-        });
-        assert_eq!(
-            final_phase(impact, JudgeOptions::default(), traffic),
-            phase,
-            "{hosts:?}"
-        );
+        let traffic = [known.clone(), traffic.clone()];
+        let actual = final_phase(adding(listed), JudgeOptions::default(), traffic.clone());
+        assert_eq!(actual, phase, "{listed:?}, {traffic:?}");
     }
 }
 
 #[test]
-fn a_known_dead_host_does_not_fail_a_new_url_pattern() {
-    let impact = EndpointImpact {
-        is_changed: true,
-        is_added: true,
-        backends_changed: true,
-        mirrors_backend_status: true,
-        backends: vec!["/new".into()],
-        ..EndpointImpact::default()
-    };
-    let impact = ChangeImpact([(("/orders".into(), "GET".into()), impact)].into());
-    let traffic = ["/stock", "/new"].map(|backend| TestTraffic {
-        backend,
-        dead_host: Some("http://dead"),
-        ..TestTraffic::healthy()
-    });
-    assert_eq!(
-        final_phase(impact, JudgeOptions::default(), traffic),
-        RolloutPhase::Complete
-    );
+fn a_host_that_starts_during_the_window_does_not_fail_the_version() {
+    let mut fleet = started_fleet();
+    run(&mut fleet, 20, &with_host("http://new", 20, 20));
+    run(&mut fleet, 300, &with_host("http://new", 100, 0));
+    assert_eq!(fleet.rollout().phase, RolloutPhase::Complete);
+}
+
+#[test]
+fn a_rarely_called_dead_host_is_named_after_the_extended_window() {
+    let mut fleet = started_fleet();
+    run(&mut fleet, 20, &TestTraffic::healthy());
+    run(&mut fleet, 40, &with_host("http://new", 1, 1));
+    run(&mut fleet, 400, &TestTraffic::healthy());
+    let reason = fleet.rollout().reason.as_ref().map(ToString::to_string);
+    let reason = reason.expect("a finding");
+    assert!(reason.contains("added host http://new failed"), "{reason}");
 }

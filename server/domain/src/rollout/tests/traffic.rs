@@ -15,10 +15,17 @@ pub struct TestTraffic {
     pub backend_ms: Option<f64>,
     /// The URL pattern, calls and errors of each additional backend.
     pub other_backends: Vec<(&'static str, u64, u64)>,
-    /// A further host of `backend`, which fails 100 calls.
-    pub dead_host: Option<&'static str>,
+    pub extra_host: Option<ExtraHost>,
     pub memory_mib: u64,
     pub restarts: u32,
+}
+
+/// A further host of a sample's backend.
+#[derive(Clone, Copy, Debug)]
+pub struct ExtraHost {
+    pub name: &'static str,
+    pub calls: u64,
+    pub errors: u64,
 }
 
 impl TestTraffic {
@@ -41,7 +48,7 @@ impl TestTraffic {
             backend_errors: 0,
             backend_ms: None,
             other_backends: Vec::new(),
-            dead_host: None,
+            extra_host: None,
             memory_mib: 60,
             restarts: 0,
         }
@@ -76,20 +83,20 @@ impl TestTraffic {
             timeouts: 0,
             latency: backend_latency(calls),
         });
-        let dead = self.dead_host.map(|host| BackendSample {
-            host: host.into(),
+        let extra = self.extra_host.map(|host| BackendSample {
+            host: host.name.into(),
             url_pattern: self.backend.into(),
-            calls: 100,
-            errors: 100,
+            calls: host.calls,
+            errors: host.errors,
             timeouts: 0,
-            latency: backend_latency(100),
+            latency: backend_latency(host.calls),
         });
         StatisticsSample {
             seq: start_ms / SAMPLE_MS,
             start_ms,
             end_ms: start_ms + SAMPLE_MS,
             endpoints: endpoints.collect(),
-            backends: backends.chain(dead).collect(),
+            backends: backends.chain(extra).collect(),
             connections: 1,
             memory_bytes: self.memory_mib << 20,
             cpu_ms: 1,

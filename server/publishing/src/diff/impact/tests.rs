@@ -224,3 +224,24 @@ fn only_a_single_backend_without_a_fallback_is_mirrored() {
         assert_eq!(found.mirrors_backend_status, expected, "{endpoint}");
     }
 }
+
+#[test]
+fn a_host_is_added_unless_the_endpoint_had_it_or_its_whole_list_is_in_use() {
+    let document = |hosts: &[&str]| {
+        json!({"version": 3, "host": ["c:80", "d:80"], "endpoints": [
+            {"endpoint": "/a", "backend": [{"url_pattern": "/", "host": hosts}]},
+            {"endpoint": "/z", "backend": [{"url_pattern": "/"}]},
+        ]})
+    };
+    let old = document(&["a:80", "b:80"]);
+    for (hosts, added) in [
+        (&["a:80", "d:80"][..], &["http://d:80"][..]),
+        (&["http://a:80/", "b:80", "e:80"], &["http://e:80"]),
+        (&["a:80"], &[]),
+        (&["d:80", "c:80"], &[]),
+        (&[], &[]),
+    ] {
+        let impact = impact(&old, &document(hosts), RolloutChange::Version);
+        assert_eq!(impact.for_endpoint("/a", "GET").added_hosts, added);
+    }
+}
