@@ -35,7 +35,7 @@ pub use base::backend_labels::{host_label, url_pattern_label};
 pub use base::cache_budget::cached_bytes;
 pub use base::cores::{run_on_every_core, set_thread_count};
 pub use base::memory_budget::{BufferLimits, buffered_bytes};
-pub use base::open_files::set_max_sockets;
+pub use base::open_files::{set_krakend_open_files, set_max_sockets};
 pub use check::{
     CheckStrictness, ConfigReport, Finding, FindingGroup, FindingSeverity, IgnoredFeature,
     KrakendCheckResult, MAX_DOCUMENT_BYTES, ServingEdition, acceptance_advice, check, check_files,

@@ -7,6 +7,7 @@ use rustix::io::Errno;
 
 static SHORTAGES: AtomicU64 = AtomicU64::new(0);
 static OPEN_SOCKETS: AtomicUsize = AtomicUsize::new(0);
+static UNCOUNTED_SOCKETS: AtomicUsize = AtomicUsize::new(0);
 static MAX_SOCKETS: AtomicUsize = AtomicUsize::new(usize::MAX);
 
 /// Counts the socket of a client or a backend until it is dropped.
@@ -35,8 +36,15 @@ pub(crate) fn max_sockets() -> usize {
     MAX_SOCKETS.load(Ordering::Relaxed)
 }
 
+/// Records how many files a real KrakenD has open. It has the same limit as its node, and also keeps idle connections to its
+/// backends, which no request accounts for.
+pub fn set_krakend_open_files(count: usize) {
+    let uncounted = count.saturating_sub(OPEN_SOCKETS.load(Ordering::Relaxed));
+    UNCOUNTED_SOCKETS.store(uncounted, Ordering::Relaxed);
+}
+
 pub(crate) fn open_sockets() -> usize {
-    OPEN_SOCKETS.load(Ordering::Relaxed)
+    OPEN_SOCKETS.load(Ordering::Relaxed) + UNCOUNTED_SOCKETS.load(Ordering::Relaxed)
 }
 
 /// Whether idle connections should close. They do so before admission sheds any request.

@@ -25,8 +25,8 @@ use crate::protocol::body_buffer::{ReadBodyError, read_body};
 use crate::protocol::{content_coding, header_values};
 use crate::upstream::client::attempt::AttemptStage;
 use crate::upstream::client::{
-    BackendBody, BackendCallError, HttpClient, RequestHop, attribute_to_client, exchange_hop,
-    is_gzip, without_credentials,
+    BackendBody, BackendCallError, HostAssignment, HttpClient, RequestHop, attribute_to_client,
+    exchange_hop, is_gzip, without_credentials,
 };
 
 /// A larger XML document or feed is decoded on another thread.
@@ -119,7 +119,10 @@ impl BackendFetcher {
             preferred_address: assignment
                 .as_ref()
                 .and_then(|assignment| assignment.target.ip),
-            assignment,
+            assignment: assignment.map(|assignment| HostAssignment {
+                progress: progress.clone(),
+                ..assignment
+            }),
             ..RequestHop::new(method, url, headers)
         };
         let mut response = match exchange_hop(&self.client, &mut hop, body).await {

@@ -153,6 +153,7 @@ impl<'p> RetryState<'p> {
                 queue_deadline: now + (deadline - now) / 2,
                 connect_deadline: (if_unsent && is_adaptive)
                     .then(|| now + (self.deadline - now) / 2),
+                progress: None,
             },
             deadline,
         }

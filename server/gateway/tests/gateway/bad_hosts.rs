@@ -1,7 +1,7 @@
 //! A configuration without failover avoids a bad host, and breakers open on it.
 
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use hyper::Request;
 use serde_json::{Value, json};
@@ -101,16 +101,11 @@ async fn a_call_that_its_client_gives_up_opens_the_breaker_only_if_it_times_out(
     for is_long_poll in [true, false] {
         let backend = MockBackend::start().await;
         let breaker = json!({"qos/circuit-breaker": {"max_errors": 0, "timeout": 600}});
-        let timeout = if is_long_poll { "1h" } else { "8s" };
+        let timeout = if is_long_poll { "1h" } else { "4s" };
         let endpoint = json!({"endpoint": "/{path}", "timeout": timeout, "backend": [{"url_pattern": "/{path}", "extra_config": breaker}]});
         let gateway = TestGateway::start(&backend, &endpoint.to_string());
-        let began = Instant::now();
-        assert_eq!(gateway.get("/user").await.status, 200);
-        let overdue_time = Duration::from_millis(300) + began.elapsed() * 4;
-
         let client = gateway.write("GET /held HTTP/1.1\r\nHost: x\r\n\r\n").await;
-        wait_until("the call arrives", || backend.request_count() == 2).await;
-        tokio::time::sleep(overdue_time).await;
+        wait_until("the call arrives", || backend.request_count() == 1).await;
         drop(client);
         let has_ended = || {
             gateway
@@ -118,7 +113,7 @@ async fn a_call_that_its_client_gives_up_opens_the_breaker_only_if_it_times_out(
                 .snapshot()
                 .endpoints
                 .iter()
-                .any(|endpoint| endpoint.requests() == 2)
+                .any(|endpoint| endpoint.requests() == 1)
         };
         wait_until("the request has ended", has_ended).await;
         if is_long_poll {

@@ -50,3 +50,14 @@ async fn endpoints_and_versions_share_a_limit_and_its_refusals_open_no_breaker()
     }
     assert_eq!(gateway.get("/user").await.status, 200);
 }
+
+#[tokio::test]
+async fn a_call_that_goes_on_for_the_breaker_gives_up_its_slot() {
+    let backend = MockBackend::start().await;
+    let gateway = TestGateway::unconfigured();
+    apply(&gateway, &backend, 1);
+    let held = gateway.write(HELD).await;
+    wait_until("the call arrives", || backend.request_count() == 1).await;
+    drop(held);
+    assert_eq!(gateway.get("/user").await.status, 200);
+}

@@ -109,6 +109,11 @@ pub(crate) fn with_huge_pages<T>(start: impl FnOnce() -> T) -> T {
     started
 }
 
+/// Returns 0 if `/proc` cannot be read.
+pub(crate) fn open_file_count(pid: u32) -> usize {
+    fs::read_dir(format!("/proc/{pid}/fd")).map_or(0, Iterator::count)
+}
+
 /// Whether a process or one of its descendants listens on this TCP port of 127.0.0.1. Returns `None` if `/proc` cannot be read.
 pub(crate) fn is_listening(pid: u32, port: u16) -> Option<bool> {
     let sockets = fs::read_to_string(format!("/proc/{pid}/net/tcp")).ok()?;

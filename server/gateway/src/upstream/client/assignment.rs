@@ -13,7 +13,7 @@ use http::{HeaderValue, Response, StatusCode};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use super::attempt::HostFailure;
+use super::attempt::{AttemptProgress, HostFailure};
 use super::{
     BackendBody, BackendCallError, BodyObserver, ClientBody, HttpClient, HttpExchangeError,
     RejectionError, RequestHop,
@@ -29,6 +29,7 @@ pub struct HostAssignment {
     pub queue_deadline: Instant,
     /// A TCP handshake is given up at this time, so that another host can take the request.
     pub connect_deadline: Option<Instant>,
+    pub progress: Option<AttemptProgress>,
 }
 
 /// Holds a call's place within its host's limit until the response has ended.
@@ -50,7 +51,11 @@ impl HttpClient {
         body: ClientBody,
     ) -> Result<Response<BackendBody>, BackendCallError> {
         let assignment = hop.assignment.as_ref().ok_or(BackendCallError::NoAddress)?;
-        let permit = match &assignment.target.limiter {
+        let is_abandoned = || {
+            let progress = assignment.progress.as_ref();
+            progress.is_some_and(AttemptProgress::is_abandoned)
+        };
+        let mut permit = match &assignment.target.limiter {
             Some(limiter) => Some(
                 limiter
                     .acquire(assignment.queue_deadline)
@@ -64,6 +69,8 @@ impl HttpClient {
         let mut call = assignment.target.record.begin_call();
         let mut sending = pin!(self.send(hop, body, waits_for_client.as_ref()));
         let result = poll_fn(|cx| {
+            // A call that only a breaker still waits for must not keep clients out.
+            permit.take_if(|_| is_abandoned());
             let polled = sending.as_mut().poll(cx);
             if let Some(flag) = &waits_for_client {
                 call.set_waiting(!flag.load(Ordering::Relaxed));

@@ -62,6 +62,8 @@ struct AttemptState {
     is_unsafe: bool,
     /// Whether the attempt is given up for one at another host.
     is_superseded: bool,
+    /// Whether the attempt goes on without its client.
+    is_abandoned: bool,
     retry: RetryConditions,
 }
 
@@ -120,6 +122,14 @@ impl AttemptProgress {
 
     pub fn supersede(&self) {
         self.0.lock().is_superseded = true;
+    }
+
+    pub fn abandon(&self) {
+        self.0.lock().is_abandoned = true;
+    }
+
+    pub fn is_abandoned(&self) -> bool {
+        self.0.lock().is_abandoned
     }
 
     pub fn set(&self, stage: AttemptStage) {

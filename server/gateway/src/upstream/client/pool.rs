@@ -305,14 +305,14 @@ impl<B: RequestBody> PoolShard<B> {
         }
     }
 
-    /// Adds an idle connection to the shard, or closes it if the shard is full.
+    /// Adds an idle connection to the shard, or closes it if the shard is full or sockets are scarce.
     pub fn put(self: Arc<Self>, connection: Box<BackendConnection<B>>) {
         let idle_since = Instant::now();
         let mut connections = self.connections.lock();
         // Read the limit under the lock. `disable_reuse` sets it to 0 before it empties the shard, so no connection can be added
         // afterwards.
         let max_idle_per_host = self.max_idle_per_host.load(Ordering::Relaxed);
-        if max_idle_per_host == 0 {
+        if max_idle_per_host == 0 || open_files::are_sockets_scarce() {
             return drop(connections);
         }
         let origin = &connection.origin;

@@ -46,6 +46,7 @@ pub(crate) use orphans::{clear as clear_leftovers, kill_gateways};
 pub(crate) use relay::EmbeddedRevokerListener;
 use supervisor::KrakendSupervisor;
 
+use super::process::open_file_count;
 use super::{
     ActiveEngine, AppliedConfig, ApplyError, CompareError, ReverseRenderError, RuntimeOptions,
     RuntimeStartError,
@@ -283,9 +284,12 @@ async fn collect_periodically(supervisor: Arc<KrakendSupervisor>, cancel: Cancel
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
-            () = cancel.cancelled() => return,
+            () = cancel.cancelled() => return krakend_gateway::set_krakend_open_files(0),
         }
         if let Some(instance) = supervisor.proxy.current() {
+            let pid = instance.process.pid;
+            let counting = tokio::task::spawn_blocking(move || open_file_count(pid));
+            krakend_gateway::set_krakend_open_files(counting.await.unwrap_or(0));
             instance.collect(&supervisor.proxy.statistics).await;
         }
     }

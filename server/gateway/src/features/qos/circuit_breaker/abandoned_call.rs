@@ -1,4 +1,4 @@
-//! Lets an overdue call go on when its client leaves, so that the breaker learns its result. Clients often give up before the
+//! Lets a call go on when its client leaves, so that the breaker learns its result. Clients often give up before the
 //! timeout, and only the result distinguishes a backend that hangs from a long poll.
 
 use std::sync::Arc;
@@ -12,35 +12,34 @@ use super::state::CircuitState;
 use crate::exchange::retryable_request::track_upload;
 use crate::exchange::{Proxy, ProxyRequest, ProxyResponse};
 use crate::upstream::client::BackendCallError;
-use crate::upstream::client::attempt::{AttemptProgress, RetryConditions};
+use crate::upstream::client::attempt::{AttemptProgress, AttemptStage, RetryConditions};
 
 type CallResult = Result<ProxyResponse, BackendCallError>;
 
 pub(super) struct SharedBreakerLayer(pub Arc<CircuitBreakerLayer>);
 
-/// Moves its call to a task if it is dropped while the call is overdue.
+/// Moves its call to a task if it is dropped before the call has ended.
 struct DetachableCall<'l> {
     layer: &'l CircuitBreakerLayer,
     /// `None` once the call has ended.
     call: Option<BoxFuture<'static, CallResult>>,
-    began: Instant,
     deadline: Instant,
-    progress: Option<AttemptProgress>,
+    progress: AttemptProgress,
 }
 
 impl Proxy for SharedBreakerLayer {
     fn call(&self, request: Box<ProxyRequest>) -> BoxFuture<'_, CallResult> {
         let mut request = track_upload(request);
-        if self.0.valid_statuses.is_some() && request.progress.is_none() {
-            request.progress = Some(AttemptProgress::new(RetryConditions::default()));
-        }
+        let progress = request
+            .progress
+            .get_or_insert_with(|| AttemptProgress::new(RetryConditions::default()))
+            .clone();
         let layer = self.0.clone();
         let mut detachable = DetachableCall {
             layer: &self.0,
             call: None,
-            began: Instant::now(),
             deadline: request.deadline,
-            progress: request.progress.clone(),
+            progress,
         };
         async move {
             let handling = async move { layer.handle(request).await };
@@ -58,12 +57,10 @@ impl DetachableCall<'_> {
     }
 
     fn is_worth_finishing(&self) -> bool {
-        let is_excused = |progress: &AttemptProgress| {
-            progress.will_be_retried() || progress.is_blocked_on_client()
-        };
         Instant::now() < self.deadline
-            && !self.progress.as_ref().is_some_and(is_excused)
-            && self.layer.response_time.is_overdue(self.began.elapsed())
+            && self.progress.stage() != AttemptStage::NotStarted
+            && !self.progress.will_be_retried()
+            && !self.progress.is_blocked_on_client()
             && self.layer.breaker.lock().state == CircuitState::Closed
     }
 }
@@ -75,6 +72,7 @@ impl Drop for DetachableCall<'_> {
             && let Ok(permit) = self.layer.abandoned_calls.clone().try_acquire_owned()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
+            self.progress.abandon();
             let deadline = self.deadline;
             runtime.spawn(async move {
                 let _permit = permit;

@@ -22,7 +22,6 @@ use crate::features::{
 use crate::monitoring::samples::FailureKind;
 use crate::upstream::client::attempt::{AttemptProgress, AttemptStage};
 use crate::upstream::client::{BackendCallError, RejectionError};
-use crate::upstream::response_time::PeakResponseTime;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_ABANDONED_CALLS: u64 = 100;
@@ -33,7 +32,6 @@ struct CircuitBreakerLayer {
     breaker: Arc<Mutex<CircuitBreaker>>,
     /// `None` if the result of a call decides, and not its status.
     valid_statuses: Option<Vec<u16>>,
-    response_time: PeakResponseTime,
     /// Bounds the calls that go on without their clients.
     abandoned_calls: Arc<Semaphore>,
     log: Arc<GatewayLog>,
@@ -117,7 +115,6 @@ fn build(
             options,
             breaker,
             valid_statuses,
-            response_time: PeakResponseTime::default(),
             log: context.log.clone(),
             next,
         },
@@ -211,15 +208,11 @@ impl CircuitBreakerLayer {
         let mut guard = BreakerCallGuard {
             layer: self,
             generation,
-            began: Instant::now(),
             deadline: request.deadline,
             progress: request.progress.clone(),
             outcome: None,
         };
         let result = self.next.call(request).await;
-        if result.is_ok() {
-            self.response_time.record(guard.began.elapsed());
-        }
         guard.outcome = Some(self.classify(&result, guard.progress.as_ref()));
         result
     }
@@ -257,7 +250,6 @@ impl CircuitBreakerLayer {
 struct BreakerCallGuard<'l> {
     layer: &'l CircuitBreakerLayer,
     generation: u64,
-    began: Instant,
     deadline: tokio::time::Instant,
     progress: Option<AttemptProgress>,
     outcome: Option<CallOutcome>,
