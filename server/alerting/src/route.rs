@@ -125,6 +125,16 @@ pub fn silence_of<'s>(
     })
 }
 
+pub(crate) fn is_silenced(state: &ClusterState, incident: &Incident, now: Millis) -> bool {
+    matches!(
+        incident.status,
+        IncidentStatus::Ended {
+            was_silenced: true,
+            ..
+        }
+    ) || silence_of(state, incident, now).is_some()
+}
+
 /// Whether the incident passes the destination's filters.
 pub fn is_routed_to(state: &ClusterState, name: &str, incident: &Incident) -> bool {
     let route = state.destination(name).zip(state.destination_routing(name));
@@ -156,32 +166,36 @@ pub fn pending_notifications(
             .ended_ms()
             .is_none_or(|ended_ms| now.saturating_sub(ended_ms) <= MAX_DELIVERY_DELAY_MS)
     };
-    let is_silenced = |incident: &Incident| match incident.status {
-        IncidentStatus::Ended {
-            at_ms,
-            was_silenced,
-        } if was_silenced || at_ms < destination.configured_ms => true,
-        _ => silence_of(state, incident, now).is_some(),
+    let is_muted = |incident: &Incident| {
+        incident
+            .ended_ms()
+            .is_some_and(|ended_ms| ended_ms < destination.configured_ms)
+            || is_silenced(state, incident, now)
     };
+    let is_routed = |incident: &Incident| passes(state, destination, &routing, incident);
     let mut pending = Vec::new();
     for mut group in IncidentGroup::all(state).into_values() {
         if !group.members.iter().any(|member| is_current(member)) {
             continue;
         }
 
-        let mut endpoints = group
-            .members
-            .iter()
-            .filter(|member| is_about_endpoint(member))
-            .peekable();
-        let are_endpoints_silenced =
-            endpoints.peek().is_some() && endpoints.all(|member| is_silenced(member));
+        let mut endpoints = group.members.clone();
+        endpoints.retain(|member| is_about_endpoint(member));
+        // Only the endpoints that failed at the same time count, or an old silence would mute new failures.
+        let repeats_silenced = |sum: &Incident| {
+            let time_ms = sum.recovered_ms().unwrap_or(now);
+            let period = time_ms.saturating_sub(SILENCE_GRACE_MS)..time_ms + 1;
+            let mut summed = endpoints
+                .iter()
+                .filter(|member| member.overlaps(&period))
+                .peekable();
+            summed.peek().is_some() && summed.all(|member| is_muted(member))
+        };
         let is_wanted = |incident: &Incident| {
-            let is_repetition = are_endpoints_silenced && sums_endpoints(incident);
             is_current(incident)
-                && !is_repetition
-                && passes(state, destination, &routing, incident)
-                && !is_silenced(incident)
+                && is_routed(incident)
+                && !is_muted(incident)
+                && !(sums_endpoints(incident) && repeats_silenced(incident))
         };
         let carrier = state.incident(group.id).ok().filter(|_| routing.is_grouped);
         // A member that the destination knows by itself was sent before its routing changed.
@@ -193,6 +207,7 @@ pub fn pending_notifications(
                 &member,
                 IncidentGroup::single(member.clone()),
                 name,
+                is_routed,
                 is_wanted,
             ));
         }
@@ -201,7 +216,7 @@ pub fn pending_notifications(
                 && now.abs_diff(carrier.opened_ms) < GROUP_WAIT_MS
         };
         if let Some(carrier) = carrier.filter(|carrier| !is_settling(carrier)) {
-            let notification = next_notification(carrier, group, name, is_wanted);
+            let notification = next_notification(carrier, group, name, is_routed, is_wanted);
             pending.extend(notification.map(|notification| PendingNotification {
                 is_grouped: true,
                 ..notification
@@ -224,11 +239,12 @@ fn sums_endpoints(incident: &Incident) -> bool {
 }
 
 /// A destination that knows of a problem always learns of its end, whatever the silences and filters
-/// are by then. A group has ended for it once no incident of the severity that it knows is left.
+/// are by then. Only the incidents that pass its filters keep a group open for it, or acknowledge it.
 fn next_notification(
     carrier: &Arc<Incident>,
     all: IncidentGroup,
     name: &str,
+    is_routed: impl Fn(&Incident) -> bool,
     is_wanted: impl Fn(&Incident) -> bool,
 ) -> Option<PendingNotification> {
     let select = |is_selected: &dyn Fn(&Incident) -> bool| {
@@ -261,19 +277,22 @@ fn next_notification(
             severity,
             is_acknowledged,
         }) => {
-            let known = select(&|member| member.severity >= *severity)?;
+            let known = select(&|member| member.severity >= *severity && is_routed(member))
+                .or_else(|| select(&|member| member.severity >= *severity))?;
             let wanted = select(&|member| member.is_open() && is_wanted(member));
             match wanted.filter(|wanted| wanted.lead().severity > *severity) {
                 Some(wanted) => (NotificationEvent::Escalated, wanted),
                 None if !known.lead().is_open() => (NotificationEvent::Resolved, known),
                 None if *is_acknowledged => return None,
                 None => {
-                    let acknowledged = select(&|member| {
-                        member.is_open()
-                            && member.severity >= *severity
-                            && member.acknowledgement.is_some()
-                    });
-                    (NotificationEvent::Acknowledged, acknowledged?)
+                    let mut acknowledged = known;
+                    acknowledged
+                        .members
+                        .retain(|member| member.is_open() && member.acknowledgement.is_some());
+                    if acknowledged.members.is_empty() {
+                        return None;
+                    }
+                    (NotificationEvent::Acknowledged, acknowledged)
                 }
             }
         }

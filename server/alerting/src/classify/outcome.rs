@@ -91,11 +91,8 @@ impl Outcomes {
     pub const SERVER_ERRORS: Self = Self::of(&[Outcome::ServerError]);
     /// The 5xx responses that clients can cause.
     pub const REJECTED_AS_5XX: Self = Self::of(&[Outcome::BackendRejected, Outcome::Limited]);
-    pub const REFUSED: Self = Self::of(&[
-        Outcome::Unauthorized,
-        Outcome::ClientError,
-        Outcome::ClientLimited,
-    ]);
+    pub const REFUSED: Self = Self::of(&[Outcome::Unauthorized, Outcome::ClientError]);
+    pub const CLIENT_LIMITED: Self = Self::of(&[Outcome::ClientLimited]);
     pub const ABANDONED: Self = Self::of(&[Outcome::Abandoned]);
     pub const SLOW: Self = Self::of(&[Outcome::Slow]);
     pub const NONE: Self = Self(0);

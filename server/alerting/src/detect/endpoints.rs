@@ -1,6 +1,6 @@
 //! The rules for each endpoint and each backend.
 
-use krakend_domain::{HOUR_MS, IncidentSeverity, IncidentSubject, MINUTE_MS};
+use krakend_domain::{HOUR_MS, IncidentSeverity, IncidentSubject, MINUTE_MS, RecoveryLevel};
 use krakend_format::latency_text;
 
 use super::signals::{self, BurnRule, Onset};
@@ -26,6 +26,8 @@ pub(super) enum Strictness {
     /// The same, for a node that gets its share of the traffic.
     DeadIfBusy,
     CollapseOnly,
+    /// A collapse is critical only with a version, because one client that has spent its limit causes it too.
+    CollapseWithVersion,
 }
 
 pub(super) struct FailureClass {
@@ -36,14 +38,15 @@ pub(super) struct FailureClass {
 }
 
 #[rustfmt::skip]
-const ENDPOINT_CLASSES: [FailureClass; 7] = {
+const ENDPOINT_CLASSES: [FailureClass; 8] = {
     use {AlarmKind::*, Outcome::*, Strictness::*};
     [
         FailureClass::new(EndpointFailing, Outcomes::SERVER_ERRORS, Share, "requests fail"),
         FailureClass::new(EndpointFailing, Outcomes::REJECTED_AS_5XX, DeadIfLasting, "requests get 5xx for a backend's 4xx or a rate limit"),
         FailureClass::new(EndpointHanging, Outcomes::ABANDONED, Dead, "clients give up before the response"),
         FailureClass::new(EndpointUnauthorized, Outcomes::of(&[Unauthorized]), CollapseOnly, "requests get 401 in place of the usual successes"),
-        FailureClass::new(EndpointClientErrors, Outcomes::of(&[ClientError, ClientLimited]), CollapseOnly, "requests get 4xx in place of the usual successes"),
+        FailureClass::new(EndpointClientErrors, Outcomes::of(&[ClientError]), CollapseOnly, "requests get 4xx in place of the usual successes"),
+        FailureClass::new(EndpointClientErrors, Outcomes::of(&[ClientLimited]), CollapseWithVersion, "requests get 429 in place of the usual successes"),
         FailureClass::new(EndpointRedirecting, Outcomes::of(&[Redirected]), CollapseOnly, "requests are redirected in place of the usual successes"),
         FailureClass::new(EndpointIncomplete, Outcomes::of(&[Incomplete]), CollapseOnly, "responses have status 200 but lack a backend's data"),
     ]
@@ -69,23 +72,34 @@ impl FailureClass {
         let periods = subject.periods;
         let newest = signals::newest(periods);
         detection.record_level(self.kind, subject.id, newest);
+        let min_errors = detection.context.limits.min_errors.max(1);
+        let judges_share = self.strictness == Strictness::Share && subject.judges_share;
+        if judges_share && let Some(length) = signals::flapping(periods, subject.limit, min_errors)
+        {
+            // The failures and their pauses are reported as one period.
+            let (flapping, earlier) = periods.split_at(length);
+            let periods = [&[Period::sum(flapping)], earlier].concat();
+            return self.add_finding(detection, subject, &periods, Certainty::Certain, None);
+        }
         if newest.share() < subject.limit {
             return;
         }
-        let min_errors = detection.context.limits.min_errors.max(1);
         let rule = BurnRule::fast(IncidentSeverity::Critical, subject.limit);
         let collapse = signals::collapse(periods, subject.limit, min_errors);
-        let is_burning = self.strictness == Strictness::Share
-            && subject.judges_share
-            && rule.check(periods, min_errors).is_some();
-        let is_dead =
-            self.strictness != Strictness::CollapseOnly && signals::is_dead(periods, min_errors);
+        let is_burning = judges_share && rule.check(periods, min_errors).is_some();
+        let needs_collapse = matches!(
+            self.strictness,
+            Strictness::CollapseOnly | Strictness::CollapseWithVersion
+        );
+        let is_dead = !needs_collapse && signals::is_dead(periods, min_errors);
         let is_collapse = collapse
             .as_ref()
             .is_some_and(|collapse| collapse.is_certain);
         let is_ambiguous = self.strictness == Strictness::DeadIfLasting
             && detection.context.now < Onset::find(periods).since_ms + MAX_AMBIGUOUS_MS;
-        let certainty = if is_collapse || is_burning || (is_dead && !is_ambiguous) {
+        let certainty = if is_collapse && self.strictness == Strictness::CollapseWithVersion {
+            Certainty::Suspicious
+        } else if is_collapse || is_burning || (is_dead && !is_ambiguous) {
             Certainty::Certain
         } else if is_dead {
             Certainty::Suspicious
@@ -94,17 +108,25 @@ impl FailureClass {
         } else {
             return;
         };
+        let recovery = collapse.map(|collapse| collapse.recovery);
+        self.add_finding(detection, subject, periods, certainty, recovery);
+    }
+
+    fn add_finding(
+        &self,
+        detection: &mut Detection<'_>,
+        subject: &Subject<'_>,
+        periods: &[Period],
+        certainty: Certainty,
+        recovery: Option<RecoveryLevel>,
+    ) {
         detection.add_failures(Failures {
             kind: self.kind,
             subject: subject.id.clone(),
             outcomes: self.outcomes,
             periods,
             endpoint: (subject.find_endpoint)(detection),
-            recovery: Some(
-                collapse.map_or(signals::share_below(subject.limit / 2.0), |collapse| {
-                    collapse.recovery
-                }),
-            ),
+            recovery: recovery.or(Some(signals::share_below(subject.limit / 2.0))),
             certainty,
             text: self.text,
         });
@@ -138,7 +160,9 @@ pub(super) fn check(detection: &mut Detection<'_>) {
             let span = &detection.traffic.minutes.span;
             let newest = signals::newest_of(span.iter(&history, class.outcomes));
             detection.record_level(class.kind, &id, newest);
-            if newest.share() < limit {
+            if newest.share() < limit
+                && !signals::may_flap(span.iter(&history, class.outcomes), limit)
+            {
                 continue;
             }
             let periods = detection.periods(&history, class.outcomes);

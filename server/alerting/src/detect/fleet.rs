@@ -35,10 +35,11 @@ const STEADY: SteadyTraffic = SteadyTraffic {
 };
 
 #[rustfmt::skip]
-const FLEET_CLASSES: [FailureClass; 3] = [
+const FLEET_CLASSES: [FailureClass; 4] = [
     FailureClass::new(AlarmKind::RequestsFailing, Outcomes::SERVER_ERRORS, Strictness::Share, "requests fail"),
     FailureClass::new(AlarmKind::RequestsFailing, Outcomes::REJECTED_AS_5XX, Strictness::CollapseOnly, "requests get 5xx for a backend's 4xx or a rate limit"),
     FailureClass::new(AlarmKind::RequestsRefused, Outcomes::REFUSED, Strictness::CollapseOnly, "requests get 4xx, or fail in their TLS handshake, in place of the usual successes"),
+    FailureClass::new(AlarmKind::RequestsRefused, Outcomes::CLIENT_LIMITED, Strictness::CollapseWithVersion, "requests get 429 in place of the usual successes"),
 ];
 
 pub(super) fn check(detection: &mut Detection<'_>) {
@@ -124,7 +125,8 @@ fn check_drop(detection: &mut Detection<'_>) {
     for history in detection.traffic.minutes.endpoints.values() {
         history.add_to(&detection.traffic.minutes.span, &mut all);
     }
-    let periods = detection.periods(&all, Outcomes::NONE);
+    // Requests that a client's limit rejects have arrived too.
+    let periods = detection.periods(&all, Outcomes::CLIENT_LIMITED);
     let recent = signals::window(&periods, 1.5, 0);
     let newest = Period::sum(recent);
     detection

@@ -1,4 +1,4 @@
-//! Finds problems in a fleet's statistics and nodes. No detector reads an incident or a silence.
+//! Finds problems in a fleet's statistics and nodes. No detector reads a current incident or silence.
 
 mod certificates;
 mod crash_loops;

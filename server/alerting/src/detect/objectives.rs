@@ -1,12 +1,15 @@
 //! The rules for objectives: burn rates over two windows, and the least traffic.
 
-use krakend_domain::{IncidentSeverity, IncidentSubject, IncidentValue, Objective};
+use krakend_domain::{
+    HOUR_MS, IncidentSeverity, IncidentSubject, IncidentValue, MINUTE_MS, Objective,
+};
 use krakend_format::{integer, percent};
 
 use super::signals::{self, BurnRule};
 use super::{Certainty, Detection, Failures};
 use crate::AlarmKind;
 use crate::classify::{Outcomes, Period};
+use crate::maintenance::SilencedPeriods;
 
 const OUTAGE_SHARE: f64 = 0.25;
 const TRAFFIC_MINUTES: usize = 5;
@@ -97,10 +100,14 @@ pub(super) fn check(detection: &mut Detection<'_>) {
         let subject = IncidentSubject::Objective(name.clone());
         let by_minute = traffic.minutes.objective_history(name);
         let by_hour = traffic.hours.objective_history(name);
+        let silenced = SilencedPeriods::of(detection.context, name, objective);
         for (kind, outcomes) in measures(objective) {
             let periods = ObjectivePeriods {
-                minutes: &detection.periods(&by_minute, outcomes),
-                hours: &traffic.hours.span.periods(&by_hour[..=24], outcomes),
+                minutes: &silenced.excuse(detection.periods(&by_minute, outcomes), MINUTE_MS),
+                hours: &silenced.excuse(
+                    traffic.hours.span.periods(&by_hour[..=24], outcomes),
+                    HOUR_MS,
+                ),
             };
             let Some((rule, long)) = broken_rule(
                 objective,

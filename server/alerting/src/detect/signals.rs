@@ -33,6 +33,13 @@ const MIN_DEVIATIONS_WITH_VERSION: f64 = 2.0;
 /// Retries multiply an outage's failures up to this factor. Beyond it they are additional traffic.
 const MAX_RETRY_FACTOR: f64 = 4.0;
 
+/// An outage flaps if it returns this often in `FLAP_WINDOW_PERIODS`, the last time at most `FLAP_GAP_PERIODS` ago.
+const MIN_FLAPS: usize = 3;
+const FLAP_WINDOW_PERIODS: usize = 12;
+const FLAP_GAP_PERIODS: usize = 2;
+/// The share of a flapping outage swings with its phase.
+const MIN_FLAP_SHARE_OF_LIMIT: f64 = 0.8;
+
 /// Sums periods until they have this length and this many requests.
 pub fn window(periods: &[Period], minutes: f64, requests: u64) -> &[Period] {
     let mut sum = Period::default();
@@ -112,6 +119,30 @@ impl BurnRule {
             && self.is_still_burning(periods);
         is_broken.then_some(sum)
     }
+}
+
+/// Whether one of the newest periods fails enough to continue a flapping outage.
+pub fn may_flap(periods: impl Iterator<Item = Period>, limit: f64) -> bool {
+    periods
+        .take(FLAP_GAP_PERIODS + 1)
+        .any(|period| period.share() >= limit)
+}
+
+/// Finds outages that are too short for the other rules but keep returning, as in a crash loop. Returns the number of periods
+/// since the first.
+pub fn flapping(periods: &[Period], limit: f64, min_errors: u64) -> Option<usize> {
+    let recent = &periods[..periods.len().min(FLAP_WINDOW_PERIODS)];
+    if !may_flap(recent.iter().copied(), limit) {
+        return None;
+    }
+    let length = recent.iter().rposition(|period| period.share() >= limit)? + 1;
+    let runs = recent[..length].split(|period| period.share() < limit / 2.0);
+    let outages = runs.filter(|run| run.iter().any(|period| period.share() >= limit));
+    let sum = Period::sum(&recent[..length]);
+    let is_flapping = outages.count() >= MIN_FLAPS
+        && sum.bad >= min_errors
+        && sum.share() >= MIN_FLAP_SHARE_OF_LIMIT * limit;
+    is_flapping.then_some(length)
 }
 
 /// Whether most requests are bad, and none has been served for as long as is known.

@@ -180,6 +180,7 @@ fn is_declared(context: FleetContext<'_>, version: u64, symptom: &Symptom) -> bo
         (Outcome::ClientError, FindingKind::ClientErrors),
         (Outcome::Unauthorized, FindingKind::ClientErrors),
         (Outcome::Slow, FindingKind::Slow),
+        (Outcome::Incomplete, FindingKind::Content),
     ];
     declarable.into_iter().any(|(outcome, kind)| {
         let is_accepted = rollout

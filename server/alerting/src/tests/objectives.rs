@@ -199,3 +199,26 @@ fn an_objective_does_not_page_for_silenced_endpoints() {
     assert_eq!(leader.incidents(AlarmKind::ObjectiveErrors).len(), 1);
     assert_eq!(leader.pages, [""; 0]);
 }
+
+#[test]
+fn errors_after_a_silence_page_although_the_objective_burnt_during_it() {
+    let mut leader = leader_with(users_objective());
+    leader.serve(HOUR_MS, &failing(0));
+    leader.plan_silence(("endpoint", "GET /users"), 0, 10 * MINUTE_MS);
+    leader.serve(8 * MINUTE_MS, &except([refused("/users")]));
+    leader.serve(4 * MINUTE_MS, &failing(10));
+    assert_eq!(leader.pages, [""; 0]);
+    leader.serve(15 * MINUTE_MS, &failing(10));
+    assert!(leader.only_page().contains("budget of users"));
+}
+
+#[test]
+fn silenced_maintenance_does_not_make_a_few_later_errors_page() {
+    let mut leader = leader_with(users_objective());
+    leader.serve(HOUR_MS, &failing(0));
+    leader.plan_silence(("endpoint", "GET /users"), 0, 10 * MINUTE_MS);
+    leader.serve(8 * MINUTE_MS, &except([refused("/users")]));
+    leader.serve(15 * MINUTE_MS, &failing(0));
+    leader.serve(6 * MINUTE_MS, &failing(3));
+    assert_eq!(leader.pages, [""; 0]);
+}

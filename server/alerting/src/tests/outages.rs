@@ -8,7 +8,7 @@ use super::leader::*;
 use crate::{AlarmKind, CallFailure};
 
 /// The ways in which `/users` can fail without a 5xx of its backend.
-fn unserved(count: u64) -> [(Load, AlarmKind); 8] {
+fn unserved(count: u64) -> [(Load, AlarmKind); 7] {
     let users = |status| responses("/users", status, count);
     [
         (
@@ -22,7 +22,6 @@ fn unserved(count: u64) -> [(Load, AlarmKind); 8] {
         (users(499), AlarmKind::EndpointHanging),
         (users(401), AlarmKind::EndpointUnauthorized),
         (users(404), AlarmKind::EndpointClientErrors),
-        (users(429), AlarmKind::EndpointClientErrors),
         (users(302), AlarmKind::EndpointRedirecting),
         (
             users(200).marked(EndpointSample::INCOMPLETE),
@@ -218,4 +217,25 @@ fn explicit_limits_keep_their_meaning() {
     leader.limits.individual_error_rate = None;
     leader.serve(5 * MINUTE_MS, &orders_are_down());
     leader.assert_no_incidents();
+}
+
+#[test]
+fn a_backend_that_crashes_every_two_minutes_is_one_page() {
+    let mut leader = TestLeader::new();
+    for _ in 0..15 {
+        leader.serve(40_000, &except([refused("/users")]));
+        leader.serve(80_000, &healthy());
+    }
+    assert!(leader.only_page().starts_with("users:8000"));
+    leader.serve(20 * MINUTE_MS, &healthy());
+    leader.assert_recovered();
+}
+
+#[test]
+fn a_client_that_has_spent_its_limit_only_warns() {
+    let mut leader = TestLeader::new();
+    leader.serve(20 * MINUTE_MS, &except([responses("/users", 429, 20)]));
+    let incident = leader.only_incident(AlarmKind::EndpointClientErrors);
+    assert_eq!(incident.severity, IncidentSeverity::Warning);
+    assert_eq!(leader.pages, [""; 0]);
 }

@@ -1,12 +1,12 @@
 //! Tests of the silences and destinations that match labels.
 
 use krakend_domain::{
-    AlertingCommand, DestinationRouting, HOUR_MS, IncidentSeverity, LabelSilence, MINUTE_MS,
-    NotificationFormat,
+    AlertingCommand, DestinationRouting, HOUR_MS, IncidentCommand, IncidentSeverity,
+    IncidentSubject, LabelSilence, MINUTE_MS, NotificationFormat,
 };
 
 use super::leader::*;
-use crate::NotificationEvent::{Opened, Resolved};
+use crate::NotificationEvent::{Acknowledged, Opened, Resolved};
 
 impl TestLeader {
     pub fn plan_silence(&mut self, label: (&str, &str), delay_ms: u64, duration_ms: u64) {
@@ -114,4 +114,28 @@ fn the_fleet_does_not_page_for_failures_whose_endpoints_are_silenced() {
         leader.serve(5 * MINUTE_MS, &healthy());
         assert_eq!(leader.pages.len(), pages, "{pattern}");
     }
+}
+
+#[test]
+fn an_acknowledgement_reaches_only_the_destinations_of_its_incident() {
+    let mut leader = TestLeader::new();
+    leader.route("a", ("endpoint", "GET /orders/a"));
+    leader.route("b", ("endpoint", "GET /orders/b"));
+    leader.serve(3 * MINUTE_MS, &orders_are_down());
+    assert_eq!([leader.events("a"), leader.events("b")], [[Opened]; 2]);
+    let subject = IncidentSubject::Endpoint {
+        method: "GET".into(),
+        path: "/orders/a".into(),
+    };
+    let incident = leader
+        .state
+        .open_incidents()
+        .find(|incident| incident.key.subject == subject);
+    leader.change_incident(IncidentCommand::SetAcknowledged {
+        id: incident.unwrap().id,
+        is_acknowledged: true,
+        by: "ops".into(),
+    });
+    assert_eq!(leader.events("a"), [Acknowledged]);
+    assert_eq!(leader.events("b"), []);
 }

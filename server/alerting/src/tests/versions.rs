@@ -208,3 +208,11 @@ fn a_canary_that_fails_is_one_page_that_names_its_version() {
     );
     assert!(leader.only_page().contains("it began with v2"));
 }
+
+#[test]
+fn a_limit_that_a_version_makes_too_strict_pages() {
+    let mut leader = TestLeader::new();
+    leader.publish(changing("/users"));
+    leader.serve(3 * MINUTE_MS, &except([responses("/users", 429, 20)]));
+    assert!(leader.only_page().contains("it began with v2"));
+}

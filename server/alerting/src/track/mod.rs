@@ -257,10 +257,7 @@ impl IncidentTracker {
     ) -> bool {
         let adds_up = match AlarmKind::of(&observation.key) {
             Some(AlarmKind::ManagerUnreachable) => true,
-            kind => {
-                observation.severity == IncidentSeverity::Critical
-                    && !kind.is_some_and(AlarmKind::measures_requests)
-            }
+            _ => observation.severity == IncidentSeverity::Critical,
         };
         if !adds_up {
             return false;

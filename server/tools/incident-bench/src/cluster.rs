@@ -1,10 +1,13 @@
 //! The real state machine with one fleet, whose nodes follow their orders at once.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use krakend_domain::{
-    AccessChange, AccessCommand, CertificateValidity, ChangeImpact, ClusterState, Command, Digest,
-    EndpointImpact, FleetName, LogEntry, Millis, NO_ROUTE, NewEpoch, NewEpochReason, NodeId,
-    NodeProfile, NodeRegistration, NodeState, VersionPublication, VersionRecord,
+    AccessChange, AccessCommand, AlertingCommand, BadResponse, CertificateValidity, ChangeImpact,
+    ClusterState, Command, Digest, EndpointImpact, EndpointPattern, FleetName, LabelMatchers,
+    LabelSilence, LogEntry, Millis, NO_ROUTE, NewEpoch, NewEpochReason, NodeId, NodeProfile,
+    NodeRegistration, NodeState, Objective, VersionPublication, VersionRecord,
 };
 use uuid::Uuid;
 
@@ -148,6 +151,35 @@ impl<'f> SimulatedCluster<'f> {
             let profile = self.profile();
             self.apply(Command::SetNodeProfile { node_id, profile });
         }
+    }
+
+    pub fn silence(&mut self, service: usize, period: &Range<Millis>) {
+        let hosts = format!("service-{service}-*");
+        self.apply(Command::Alerting(Box::new(AlertingCommand::AddSilence(
+            LabelSilence {
+                matchers: LabelMatchers([("host".into(), hosts)].into()),
+                starts_ms: period.start,
+                ends_ms: period.end,
+                by: "admin".into(),
+                comment: String::new(),
+            },
+        ))));
+    }
+
+    pub fn set_objective(&mut self, endpoint: usize, target_ppm: u32) {
+        let path = self.model.endpoints[endpoint].path.clone();
+        self.apply(Command::Alerting(Box::new(AlertingCommand::SetObjective {
+            fleet: FleetName::default_fleet(),
+            name: "availability".into(),
+            objective: Some(Objective {
+                endpoints: vec![EndpointPattern { method: None, path }],
+                target_ppm,
+                slower_than_ms: None,
+                bad: [BadResponse::ServerError].into(),
+                min_requests: None,
+                labels: Default::default(),
+            }),
+        })));
     }
 
     pub fn revoke_token(&mut self) {

@@ -54,6 +54,15 @@ pub enum EpisodeKind {
     /// A publication at the start of the period.
     Version(VersionChange),
     Revocation,
+    /// A silence for a service's hosts.
+    Silence {
+        service: usize,
+    },
+    /// An objective for one endpoint, from the start of the period on.
+    Objective {
+        endpoint: usize,
+        target_ppm: u32,
+    },
     /// The fleet has this many more nodes.
     ScaleUp {
         nodes: usize,
@@ -89,6 +98,8 @@ pub enum RejectionReason {
     /// The backend responds with 404, because its URL pattern is wrong.
     WrongPattern,
     Script,
+    /// A client has spent its limit.
+    ClientLimit,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -109,7 +120,47 @@ pub fn ordinary_life(fleet: &FleetModel, period: Range<Millis>) -> Vec<Episode> 
     schedule.add_unwanted_traffic();
     schedule.add_backend_events();
     schedule.add_operations();
+    schedule.add_spent_limits();
     schedule.episodes
+}
+
+/// Draws an objective for half of the fleets, and maintenance under silences.
+pub fn planned_operations(fleet: &FleetModel, period: Range<Millis>) -> Vec<Episode> {
+    let mut schedule = Schedule {
+        fleet,
+        random: SeededRng::new(fleet.seed, 5),
+        period,
+        episodes: Vec::new(),
+    };
+    if schedule.random.chance(0.5) {
+        let objective = EpisodeKind::Objective {
+            endpoint: schedule.any_endpoint(),
+            target_ppm: 970_000,
+        };
+        schedule.add(schedule.period.start, 1..2, objective);
+    }
+    for start_ms in schedule.start_times(0.3) {
+        let service = schedule.random.between(0, fleet.services.len() - 1);
+        let length_ms = schedule.random.between(2, 30) as u64 * MINUTE_MS;
+        let period = start_ms..start_ms + length_ms;
+        schedule
+            .episodes
+            .extend(maintenance(fleet, service, period));
+    }
+    schedule.episodes
+}
+
+/// A service is down for the whole of its silence.
+pub fn maintenance(fleet: &FleetModel, service: usize, period: Range<Millis>) -> [Episode; 2] {
+    let outage = EpisodeKind::BackendFault {
+        service,
+        replicas: fleet.services[service].hosts.len(),
+        fault: BackendFault::Errors,
+    };
+    [EpisodeKind::Silence { service }, outage].map(|kind| Episode {
+        period: period.clone(),
+        kind,
+    })
 }
 
 struct Schedule<'f> {
@@ -184,6 +235,17 @@ impl Schedule<'_> {
                 let kind = EpisodeKind::SlowBackend { service, factor };
                 self.add(start_ms, 10_000..5 * MINUTE_MS, kind);
             }
+        }
+    }
+
+    fn add_spent_limits(&mut self) {
+        for start_ms in self.start_times(0.3) {
+            let kind = EpisodeKind::Rejection {
+                endpoint: self.any_endpoint(),
+                share: self.random.uniform(0.3, 1.0),
+                reason: RejectionReason::ClientLimit,
+            };
+            self.add(start_ms, 10 * MINUTE_MS..2 * HOUR_MS, kind);
         }
     }
 

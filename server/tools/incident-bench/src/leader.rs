@@ -17,7 +17,8 @@ use krakend_domain::{
 use crate::cluster::SimulatedCluster;
 use crate::fleet::FleetModel;
 use crate::responses::{CallFailure, RecordedCause};
-use crate::simulation::Page;
+use crate::simulation::{Page, PagerLog};
+use crate::teams::{self, TEAMS};
 use crate::traffic::{CauseCounts, SAMPLE_MS, url_pattern};
 
 const PAGER: &str = "pager";
@@ -65,22 +66,13 @@ impl SimulatedLeader {
     }
 
     pub fn add_pager(cluster: &mut SimulatedCluster<'_>) {
-        let config = DestinationConfig {
-            format: NotificationFormat::PagerDuty,
-            url: SecretText(String::new()),
-            key: None,
-            authorization: None,
-            ca_pem: None,
-            dashboard_url: None,
-            fleets: Default::default(),
-            min_severity: IncidentSeverity::Warning,
-        };
         cluster.apply(Command::Notification(Box::new(
             NotificationCommand::SetDestination {
                 name: PAGER.into(),
-                config: Some(config),
+                config: Some(pager_config()),
             },
         )));
+        teams::add_teams(cluster);
     }
 
     /// Runs until the next samples are due.
@@ -88,7 +80,8 @@ impl SimulatedLeader {
         &mut self,
         cluster: &mut SimulatedCluster<'_>,
         causes: &BTreeMap<Millis, CauseCounts>,
-    ) -> Vec<Page> {
+        log: &mut PagerLog,
+    ) {
         let start_ms = cluster.now;
         cluster.now += 1_000;
         let alarms = self.alarms(cluster);
@@ -103,7 +96,6 @@ impl SimulatedLeader {
                     count: *count,
                 }));
         }
-        let mut pages = Vec::new();
         for now in (cluster.now..start_ms + SAMPLE_MS).step_by(POLL_INTERVAL_MS) {
             cluster.now = now;
             let is_idle = alarms.is_empty() && cluster.state.open_incidents().next().is_none();
@@ -113,10 +105,16 @@ impl SimulatedLeader {
             if is_idle {
                 break;
             }
-            pages.extend(notify(cluster));
+            log.pages.extend(notify(cluster, PAGER));
+            for team in TEAMS {
+                notify(cluster, team);
+            }
+            for destination in [PAGER].into_iter().chain(TEAMS) {
+                log.lost
+                    .extend(teams::lost_pages(&cluster.state, destination, now));
+            }
         }
         cluster.now = start_ms;
-        pages
     }
 
     fn alarms(&mut self, cluster: &SimulatedCluster<'_>) -> Vec<ActiveAlarm> {
@@ -131,6 +129,19 @@ impl SimulatedLeader {
             evidence: &self.evidence,
             now: cluster.now,
         })
+    }
+}
+
+pub fn pager_config() -> DestinationConfig {
+    DestinationConfig {
+        format: NotificationFormat::PagerDuty,
+        url: SecretText(String::new()),
+        key: None,
+        authorization: None,
+        ca_pem: None,
+        dashboard_url: None,
+        fleets: Default::default(),
+        min_severity: IncidentSeverity::Warning,
     }
 }
 
@@ -156,18 +167,21 @@ fn to_source(model: &FleetModel, cause: RecordedCause) -> FailureSource {
     }
 }
 
-fn notify(cluster: &mut SimulatedCluster<'_>) -> Vec<Page> {
+fn notify(cluster: &mut SimulatedCluster<'_>, destination: &str) -> Vec<Page> {
     let mut pages = Vec::new();
-    for pending in pending_notifications(&cluster.state, PAGER, cluster.now) {
+    for pending in pending_notifications(&cluster.state, destination, cluster.now) {
         if matches!(
             pending.event,
             NotificationEvent::Opened | NotificationEvent::Escalated
         ) {
             pages.push(to_page(cluster, &pending));
+            if destination == TEAMS[0] {
+                teams::acknowledge(cluster, pending.group.lead());
+            }
         }
         cluster.apply(Command::Notification(Box::new(
             NotificationCommand::RecordDelivery {
-                name: PAGER.into(),
+                name: destination.into(),
                 incident: pending.carrier.id,
                 state: pending.delivered_state(),
             },

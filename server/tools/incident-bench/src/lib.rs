@@ -9,6 +9,7 @@ mod outage;
 mod report;
 mod responses;
 mod simulation;
+mod teams;
 mod traffic;
 
 use std::sync::atomic::{AtomicUsize, Ordering};

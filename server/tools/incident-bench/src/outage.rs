@@ -7,7 +7,9 @@ use krakend_judge_bench::SeededRng;
 use serde::Serialize;
 
 use crate::cluster::START_MS;
-use crate::episode::{BackendFault, Episode, EpisodeKind, RejectionReason, VersionChange};
+use crate::episode::{
+    BackendFault, Episode, EpisodeKind, RejectionReason, VersionChange, maintenance,
+};
 use crate::fleet::{DAY_MS, FleetModel, ServiceModel};
 
 const OUTAGE_MS: u64 = 15 * MINUTE_MS;
@@ -29,6 +31,10 @@ pub enum OutageKind {
     DeadKeyServer,
     ExpiredCertificate,
     TwoCauses,
+    /// A backend crashes every two minutes.
+    Flapping,
+    /// Soon after maintenance, a fifth of the requests fail, which only an objective notices.
+    AfterMaintenance,
 }
 
 /// The share of an endpoint's requests that an outage affects.
@@ -66,7 +72,7 @@ pub struct Outage {
 }
 
 impl OutageKind {
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 12] = [
         Self::DeadHost,
         Self::HangingHost,
         Self::FailingHost,
@@ -77,11 +83,13 @@ impl OutageKind {
         Self::DeadKeyServer,
         Self::ExpiredCertificate,
         Self::TwoCauses,
+        Self::Flapping,
+        Self::AfterMaintenance,
     ];
 
     pub fn extents(self) -> &'static [Extent] {
         match self {
-            Self::BadNode => &[Extent::Half],
+            Self::BadNode | Self::AfterMaintenance => &[Extent::Half],
             _ => &[Extent::Half, Extent::All],
         }
     }
@@ -181,6 +189,15 @@ impl Outage {
             OutageKind::MistypedLimit => {
                 self.publish_fault(endpoint, start_ms, RejectionReason::Limit)
             }
+            OutageKind::Flapping => {
+                let down_ms = if self.extent == Extent::All {
+                    60_000
+                } else {
+                    35_000
+                };
+                self.repeat_fault(endpoint, BackendFault::Refused, down_ms, 2 * MINUTE_MS)
+            }
+            OutageKind::AfterMaintenance => self.fail_after_maintenance(endpoint),
             OutageKind::DeadKeyServer => self.stop_key_server(endpoint, start_ms),
             OutageKind::ExpiredCertificate => {
                 let share = self.share();
@@ -207,6 +224,45 @@ impl Outage {
         };
         self.add(start_ms, kind);
         Culprit::Hosts(self.fleet.services[service].hosts[..replicas].to_vec())
+    }
+
+    /// All replicas fail for the first `down_ms` of each interval.
+    fn repeat_fault(
+        &mut self,
+        endpoint: usize,
+        fault: BackendFault,
+        down_ms: u64,
+        interval_ms: u64,
+    ) -> Culprit {
+        let service = self.fleet.endpoints[endpoint].services[0];
+        let hosts = self.fleet.services[service].hosts.clone();
+        let kind = EpisodeKind::BackendFault {
+            service,
+            replicas: hosts.len(),
+            fault,
+        };
+        for start_ms in self.period.clone().step_by(interval_ms as usize) {
+            let period = start_ms..start_ms + down_ms;
+            self.episodes.push(Episode { period, kind });
+        }
+        Culprit::Hosts(hosts)
+    }
+
+    fn fail_after_maintenance(&mut self, endpoint: usize) -> Culprit {
+        let model = &mut self.fleet.endpoints[endpoint];
+        model.services.truncate(1);
+        model.error_share = 0.0;
+        let service = model.services[0];
+        let start_ms = self.period.start;
+        let objective = EpisodeKind::Objective {
+            endpoint,
+            target_ppm: 999_000,
+        };
+        self.add(start_ms - 15 * MINUTE_MS, objective);
+        let period = start_ms - 13 * MINUTE_MS..start_ms - 3 * MINUTE_MS;
+        self.episodes
+            .extend(maintenance(&self.fleet, service, period));
+        self.repeat_fault(endpoint, BackendFault::Errors, 2_000, 10_000)
     }
 
     /// A further version repairs the fault at the outage's end.

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::IncidentBenchOptions;
 use crate::outage::{Culprit, Extent, Outage, OutageKind};
-use crate::simulation::{OrdinaryRun, Page};
+use crate::simulation::{OrdinaryRun, Page, PagerLog};
 
 const MAX_PAGES_IN_30_DAYS: f64 = 1.0;
 const MAX_WARNINGS_A_DAY: f64 = 1.0;
@@ -22,6 +22,8 @@ pub struct IncidentBenchReport {
     pub fleet_days: f64,
     pub false_pages: usize,
     pub false_warnings: usize,
+    /// The active, unsilenced critical incidents that a destination lacked.
+    pub lost_pages: usize,
     pub outages: Vec<OutageScore>,
     pub total: PageScore,
     pub meets_goals: bool,
@@ -156,9 +158,11 @@ impl PageScore {
 
 impl OutageScore {
     fn is_timely(&self) -> bool {
-        let max_delay_s = match self.extent {
-            Extent::Half => 150,
-            Extent::All => 90,
+        let max_delay_s = match (self.kind, self.extent) {
+            // The third crash comes after four minutes, and a budget takes time to burn.
+            (OutageKind::Flapping | OutageKind::AfterMaintenance, _) => 360,
+            (_, Extent::Half) => 150,
+            (_, Extent::All) => 90,
         };
         self.median_delay_s
             .is_some_and(|delay_s| delay_s <= max_delay_s)
@@ -170,13 +174,14 @@ impl IncidentBenchReport {
         options: IncidentBenchOptions,
         ordinary: &[OrdinaryRun],
         outages: &[Outage],
-        results: &[Vec<Page>],
+        results: &[PagerLog],
     ) -> Self {
         let mut report = Self {
             seed: options.seed,
             fleet_days: (options.fleets * options.hours) as f64 / 24.0,
             false_pages: 0,
             false_warnings: 0,
+            lost_pages: 0,
             outages: Vec::new(),
             total: PageScore::default(),
             meets_goals: false,
@@ -184,15 +189,18 @@ impl IncidentBenchReport {
         };
         for run in ordinary {
             report.add_ordinary(run);
+            report.add_lost_pages(run.seed, &run.log);
         }
-        for (outage, pages) in outages.iter().zip(results) {
-            report.add_outage(outage, pages);
+        for (outage, log) in outages.iter().zip(results) {
+            report.add_outage(outage, &log.pages);
+            report.add_lost_pages(outage.fleet.seed, log);
         }
         for row in &mut report.outages {
             row.median_delay_s = row.score.median_delay_s();
         }
         let total = &report.total;
-        report.meets_goals = report.false_pages_in_30_days() <= MAX_PAGES_IN_30_DAYS
+        report.meets_goals = report.lost_pages == 0
+            && report.false_pages_in_30_days() <= MAX_PAGES_IN_30_DAYS
             && report.false_warnings_a_day() <= MAX_WARNINGS_A_DAY
             && report.outages.iter().all(OutageScore::is_timely)
             && report.lowest_paged_percent() >= MIN_PAGED_PERCENT
@@ -202,8 +210,14 @@ impl IncidentBenchReport {
         report
     }
 
+    fn add_lost_pages(&mut self, seed: u64, log: &PagerLog) {
+        self.lost_pages += log.lost.len();
+        self.faults
+            .extend(log.lost.iter().map(|lost| format!("fleet {seed}: {lost}")));
+    }
+
     fn add_ordinary(&mut self, run: &OrdinaryRun) {
-        for page in &run.pages {
+        for page in &run.log.pages {
             if page.severity == IncidentSeverity::Critical {
                 self.false_pages += 1;
             } else {
@@ -296,9 +310,10 @@ impl fmt::Display for IncidentBenchReport {
             write_row(f, &format!("{:?}, {:?}", row.kind, row.extent), &row.score)?;
         }
         write_row(f, "all", &self.total)?;
+        writeln!(f, "Lost pages: {} (goal: 0)", self.lost_pages)?;
         writeln!(
             f,
-            "Goals: {MIN_PAGED_PERCENT} % of each kind paged, within 150 s for half and 90 s for all; {MAX_PAGES_PER_CAUSE} pages each, {MIN_NAMED_PERCENT} % named, {MAX_WRONG_VERSION_PERCENT} % wrong: {}",
+            "Goals: {MIN_PAGED_PERCENT} % of each kind paged, within 150 s for half and 90 s for all (360 s for the last two kinds); {MAX_PAGES_PER_CAUSE} pages each, {MIN_NAMED_PERCENT} % named, {MAX_WRONG_VERSION_PERCENT} % wrong: {}",
             if self.meets_goals { "met" } else { "missed" }
         )
     }

@@ -1,5 +1,6 @@
 //! Runs one fleet through its episodes, and collects the notifications.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use krakend_domain::{
@@ -7,7 +8,7 @@ use krakend_domain::{
 };
 
 use crate::cluster::{START_MS, SimulatedCluster};
-use crate::episode::{Episode, EpisodeKind, ordinary_life};
+use crate::episode::{Episode, EpisodeKind, ordinary_life, planned_operations};
 use crate::fleet::FleetModel;
 use crate::leader::SimulatedLeader;
 use crate::outage::Outage;
@@ -31,23 +32,32 @@ pub struct Page {
     pub version_published_ms: Option<Millis>,
 }
 
+#[derive(Default)]
+pub struct PagerLog {
+    /// The pages of the destination that gets everything.
+    pub pages: Vec<Page>,
+    /// See [`crate::teams::lost_pages`].
+    pub lost: BTreeSet<String>,
+}
+
 pub struct OrdinaryRun {
     pub seed: u64,
-    pub pages: Vec<Page>,
+    pub log: PagerLog,
 }
 
 pub fn run_ordinary(seed: u64, hours: u64) -> OrdinaryRun {
     let fleet = FleetModel::draw(seed);
     let start_ms = START_MS + seed % 24 * HOUR_MS;
     let period = start_ms..start_ms + hours * HOUR_MS;
-    let episodes = ordinary_life(&fleet, period.clone());
-    let pages = simulate(&fleet, episodes, period);
-    OrdinaryRun { seed, pages }
+    let mut episodes = ordinary_life(&fleet, period.clone());
+    episodes.extend(planned_operations(&fleet, period.clone()));
+    let log = simulate(&fleet, episodes, period);
+    OrdinaryRun { seed, log }
 }
 
 /// Returns the critical pages from the outage's start on. Ordinary life continues around it, except
 /// for what would change its extent or leave no managers to report it.
-pub fn run_outage(outage: &Outage) -> Vec<Page> {
+pub fn run_outage(outage: &Outage) -> PagerLog {
     let start_ms = (outage.period.start - HISTORY_MS).next_multiple_of(SAMPLE_MS);
     let period = start_ms..outage.period.end + AFTERMATH_MS;
     let mut episodes = ordinary_life(&outage.fleet, period.clone());
@@ -58,11 +68,11 @@ pub fn run_outage(outage: &Outage) -> Vec<Page> {
         )
     });
     episodes.extend(outage.episodes.clone());
-    let mut pages = simulate(&outage.fleet, episodes, period);
-    pages.retain(|page| {
+    let mut log = simulate(&outage.fleet, episodes, period);
+    log.pages.retain(|page| {
         page.severity == IncidentSeverity::Critical && page.time_ms >= outage.period.start
     });
-    pages
+    log
 }
 
 struct Simulation<'f> {
@@ -74,7 +84,7 @@ struct Simulation<'f> {
     current: Vec<Episode>,
 }
 
-fn simulate(fleet: &FleetModel, mut episodes: Vec<Episode>, period: Range<Millis>) -> Vec<Page> {
+fn simulate(fleet: &FleetModel, mut episodes: Vec<Episode>, period: Range<Millis>) -> PagerLog {
     episodes.sort_by_key(|episode| episode.period.start);
     let mut upcoming = episodes.into_iter().peekable();
     let mut cluster = SimulatedCluster::new(fleet, period.start);
@@ -86,16 +96,16 @@ fn simulate(fleet: &FleetModel, mut episodes: Vec<Episode>, period: Range<Millis
         current: Vec::new(),
         cluster,
     };
-    let mut pages = Vec::new();
+    let mut log = PagerLog::default();
     for start_ms in period.step_by(SAMPLE_MS as usize) {
         let end_ms = start_ms + SAMPLE_MS;
         while let Some(episode) = upcoming.next_if(|episode| episode.period.start < end_ms) {
             simulation.begin(episode);
         }
-        pages.extend(simulation.run_sample(start_ms));
+        simulation.run_sample(start_ms, &mut log);
         simulation.end_episodes(end_ms);
     }
-    pages
+    log
 }
 
 impl Simulation<'_> {
@@ -109,6 +119,11 @@ impl Simulation<'_> {
         match episode.kind {
             EpisodeKind::Version(change) => self.cluster.publish(change),
             EpisodeKind::Revocation => self.cluster.revoke_token(),
+            EpisodeKind::Silence { service } => self.cluster.silence(service, &episode.period),
+            EpisodeKind::Objective {
+                endpoint,
+                target_ppm,
+            } => self.cluster.set_objective(endpoint, target_ppm),
             EpisodeKind::Failover => self.leader = SimulatedLeader::new(&self.cluster),
             EpisodeKind::ExpiredCertificate { .. } => {
                 self.cluster.install_certificate(episode.period.start);
@@ -127,6 +142,7 @@ impl Simulation<'_> {
                 EpisodeKind::Restore => {
                     self.cluster.restore(self.backup.clone());
                     self.leader = SimulatedLeader::new(&self.cluster);
+                    self.repeat_silences();
                 }
                 EpisodeKind::ExpiredCertificate { .. } => {
                     self.cluster.install_certificate(2 * START_MS);
@@ -142,10 +158,19 @@ impl Simulation<'_> {
             .scale_to(self.cluster.model.nodes + added.sum::<usize>());
     }
 
-    fn run_sample(&mut self, start_ms: Millis) -> Vec<Page> {
+    /// Operators add the silences again that a restore has lost.
+    fn repeat_silences(&mut self) {
+        for episode in &self.current {
+            if let EpisodeKind::Silence { service } = episode.kind {
+                self.cluster.silence(service, &episode.period);
+            }
+        }
+    }
+
+    fn run_sample(&mut self, start_ms: Millis, log: &mut PagerLog) {
         self.cluster.now = start_ms + SAMPLE_MS;
         if !self.has_managers() {
-            return Vec::new();
+            return;
         }
         self.traffic.advance(start_ms, &self.current);
         let count = self.cluster.nodes.len();
@@ -164,6 +189,7 @@ impl Simulation<'_> {
         if self.cluster.now.is_multiple_of(BACKUP_INTERVAL_MS) {
             self.backup = self.cluster.state.clone();
         }
-        self.leader.run(&mut self.cluster, &self.traffic.causes)
+        self.leader
+            .run(&mut self.cluster, &self.traffic.causes, log);
     }
 }

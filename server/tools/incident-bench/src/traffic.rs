@@ -215,6 +215,9 @@ impl<'f> TrafficGenerator<'f> {
                     responses.add_rejections(401, "token-audience", count)
                 }
                 RejectionReason::Limit => responses.add_rejections(503, "rate-limit", count),
+                RejectionReason::ClientLimit => {
+                    responses.add_rejections(429, "client-rate-limit", count)
+                }
                 RejectionReason::Script => responses.add_rejections(500, "extra-config", count),
                 RejectionReason::WrongPattern => self.add_unknown_ids(responses, model, count),
             }

@@ -16,6 +16,7 @@ fn ordinary_life_pages_nobody_and_each_outage_pages_once() {
     let faults = report.faults.join("\n");
     assert!(
         report.false_pages == 0
+            && report.lost_pages == 0
             && total.paged + 1 >= total.causes
             && total.pages_per_cause() <= 1.1
             && total.named_right + 2 >= total.nameable_pages,
