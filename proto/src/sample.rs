@@ -1,11 +1,15 @@
 //! Encodes and decodes the statistics samples that nodes send to the managers.
 
+use krakend_domain::InputReport;
 use krakend_domain::StatisticsSample;
 
 /// The format version. An encoded sample is this byte followed by postcard data.
 const FORMAT: u8 = 1;
 /// The largest sample that is accepted. It allows for about 4,000 endpoints and as many backends, and fits into a log entry.
 pub const MAX_SAMPLE_BYTES: usize = 2 << 20;
+/// The limit for the input reports of one batch.
+pub const MAX_INPUTS_BYTES: usize = 256 << 10;
+const INPUTS_FORMAT: u8 = 1;
 
 /// A sample cannot be decoded. The sending node retains the sample and reports the error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -53,5 +57,22 @@ pub fn decode_served_sample(bytes: &[u8]) -> Result<(StatisticsSample, Option<u6
         }
         Some((&other, _)) => Err(SampleError::Newer(other)),
         None => Err(SampleError::Malformed("it is empty".into())),
+    }
+}
+
+pub fn encode_inputs(reports: &[InputReport]) -> Vec<u8> {
+    if reports.is_empty() {
+        return Vec::new();
+    }
+    postcard::to_extend(reports, vec![INPUTS_FORMAT]).unwrap_or_default()
+}
+
+/// Returns no reports for a format that it cannot read: missing counts mean "unknown".
+pub fn decode_inputs(bytes: &[u8]) -> Vec<InputReport> {
+    match bytes.split_first() {
+        Some((&INPUTS_FORMAT, rest)) if rest.len() <= MAX_INPUTS_BYTES => {
+            postcard::from_bytes(rest).unwrap_or_default()
+        }
+        _ => Vec::new(),
     }
 }

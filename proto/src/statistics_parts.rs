@@ -96,6 +96,7 @@ mod tests {
 
     fn batch(sample: Vec<u8>) -> StatisticsBatch {
         StatisticsBatch {
+            inputs: Default::default(),
             stream: vec![7; 16].into(),
             samples: vec![sample.into()],
         }

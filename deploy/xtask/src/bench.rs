@@ -16,7 +16,7 @@ pub struct BenchArgs {
     /// Passed on: group [--quick] [--json] [--seconds-each N] [--kills N] [--nodes N] [--to leader|each] [--dir DIR], nodes [--nodes N]
     /// [--kept-h N] [--rest-s N] [--no-gossip] [--json] [--dir DIR], gossip [--quick] [--hour-of N] [--json] [--seed N], statistics [--nodes N] [--endpoints N] [--days N]
     /// [--json], gateway [--quick] [--json] [--row NAME] [--server NAME] [--connections N] [--other-node FILE], bad-days [--json] [--row NAME] [--other-node FILE],
-    /// soak [--seconds N], judge [--seed N] [--rollouts N] [--json],
+    /// soak [--seconds N], judge [--seed N] [--rollouts N] [--json], edits [--held-out] [--list] [--seed N] [--json],
     /// storage --released FILE [--fleets N] [--minutes N] [--json], longevity [--days N] [--json], capacity [--memory-mib N] [--disk-mib N] [--json],
     /// scale [--fleets N] [--minutes N] [--released FILE] [--json],
     /// limits [--quick] [--seed N] [--json], limiter (only its simulation), incidents [--seed N] [--fleets N] [--hours N] [--outages N] [--json], --help
@@ -32,6 +32,7 @@ pub fn run(args: &BenchArgs) -> Result<()> {
     let benchmark = args.arguments.first().map_or("", String::as_str);
     match benchmark {
         "judge" => return exec_simulation("krakend-judge-bench", &args.arguments[1..]),
+        "edits" => return exec_edits(&args.arguments[1..]),
         "incidents" => return exec_simulation("krakend-incident-bench", &args.arguments[1..]),
         "limiter" => return exec_simulation("krakend-limiter-bench", &args.arguments[1..]),
         _ => {}
@@ -127,6 +128,13 @@ pub(crate) fn exec_simulation(package: &str, arguments: &[String]) -> Result<()>
     cargo.args(["run", "--locked", "--release", "--package"]);
     let error = cargo.args([package, "--"]).args(arguments).exec();
     bail!("start cargo: {error}")
+}
+
+/// Runs the suite of edits, also on the reference KrakenD if that can be built.
+fn exec_edits(arguments: &[String]) -> Result<()> {
+    let mut arguments = arguments.to_vec();
+    arguments.extend(krakend::ensure()?.map(|program| format!("--krakend={}", program.display())));
+    exec_simulation("krakend-edit-bench", &arguments)
 }
 
 /// Prints the benchmark's help, which needs neither optimised binaries nor a system to compare with.

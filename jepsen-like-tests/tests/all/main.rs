@@ -75,6 +75,7 @@ mod lease;
 mod lease_faults;
 mod license;
 mod log_rotation_crash;
+mod losses;
 mod measurements;
 mod membership;
 mod metrics_reference;

@@ -188,6 +188,9 @@ pub struct ConfigurationDiff {
     /// One sentence for each bundled certificate of the newer document that is not valid now.
     #[serde(default)]
     pub certificate_warnings: Vec<String>,
+    /// What the change does to today's clients, the gravest first.
+    #[serde(default)]
+    pub consequences: Vec<crate::Consequence>,
 }
 
 /// Response of `GET /v1/fleets/{fleet}/embedded-features`.

@@ -35,6 +35,8 @@ pub struct FleetDefinition {
     pub policy: Option<RolloutPolicy>,
     pub enforcement: Option<Enforcement>,
     pub judge: Option<JudgeSettings>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub declarations: Option<crate::DeclarationRule>,
     pub checks: BTreeMap<String, ExternalCheckRequest>,
     pub objectives: BTreeMap<String, crate::ObjectiveDefinition>,
     pub teams: BTreeMap<String, crate::TeamGrant>,

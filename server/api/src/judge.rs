@@ -114,6 +114,26 @@ pub struct DeclarableChange {
     pub description: String,
 }
 
+/// What a change does to the fleet's present clients.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct Consequence {
+    /// `lost-protection`, `lost-input` or `new-host`. Later releases may add kinds.
+    pub kind: String,
+    /// Such as `GET /reviews stops forwarding "page", which 62 % of its requests carry`.
+    pub description: String,
+    /// The value for `expect` that a policy can require. Absent if it only warns.
+    pub expect: Option<String>,
+}
+
+/// Whether a lost protection, or a lost input in use, needs a declaration.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct DeclarationRule {
+    pub required: bool,
+}
+
 /// The lines that differ in one file of a bundle.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]

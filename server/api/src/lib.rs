@@ -79,7 +79,8 @@ pub use installation::{
 };
 pub use join_token::{JoinRole, JoinToken, JoinTokenList, NewJoinToken};
 pub use judge::{
-    DeclarableChange, ExternalCheck, ExternalCheckRequest, FileDiff, JudgeSettings, RolloutNote,
+    Consequence, DeclarableChange, DeclarationRule, ExternalCheck, ExternalCheckRequest, FileDiff,
+    JudgeSettings, RolloutNote,
 };
 pub use keyring::{GossipKey, GossipKeyInUse, GossipKeyInstalled, GossipKeyRemoved, KeyringStatus};
 pub use license::{License, LicenseCheck, LicenseState};

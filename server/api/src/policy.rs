@@ -78,6 +78,9 @@ pub struct FleetPolicy {
     /// Set if only an admin can change or override the policy.
     #[serde(default)]
     pub enforcement: Option<Enforcement>,
+    /// Absent below feature level 14.
+    #[serde(default)]
+    pub declarations: Option<crate::DeclarationRule>,
 }
 
 /// Enforces a fleet's policy: only an admin can change it, or override it with a reason.

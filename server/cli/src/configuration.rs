@@ -50,7 +50,7 @@ use source::ConfigSourceArgs;
 use publish::format_diff;
 
 pub use publish::{
-    PostPublishArgs, VersionChanges, change_heading, format_counts, protection_lines,
+    PostPublishArgs, VersionChanges, change_heading, consequence_lines, format_counts,
 };
 pub use wait::may_abort;
 

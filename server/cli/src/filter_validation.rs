@@ -57,6 +57,7 @@ const AUDIT_ACTIONS: [&str; 58] = [
     "rotate-secret",
     "set-access-settings",
     "set-check",
+    "set-declarations",
     "set-enforcement",
     "set-policy",
     "set-sign-in-provider",

@@ -33,6 +33,9 @@ pub struct FleetPolicyArgs {
     /// With `recommended`, also reset approval, the judge's thresholds and the other settings that no flag names
     #[arg(long, requires = "preset")]
     replace: bool,
+    /// Refuse a lost protection, or a lost input in use, unless it is declared; `recommended` sets this, and =false only warns
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, hide_possible_values = true)]
+    require_declarations: Option<bool>,
     #[command(flatten)]
     flags: Box<PolicyFlags>,
     #[command(flatten)]
@@ -49,7 +52,11 @@ enum PolicyPreset {
 
 impl FleetPolicyArgs {
     pub fn changed_fleet(&self) -> Option<&str> {
-        if self.preset.is_none() && self.flags.is_empty() && self.judge.is_empty() {
+        if self.preset.is_none()
+            && self.flags.is_empty()
+            && self.judge.is_empty()
+            && self.require_declarations.is_none()
+        {
             return None;
         }
         Some(&self.fleet)
@@ -93,7 +100,25 @@ impl FleetPolicyArgs {
             update(client, &fleet_path(fleet, "/policy/judge"), change).await?;
             fleet_policy = fetch(client, fleet).await?;
         }
+        if let Some(rule) = self.declaration_rule(fleet_policy.declarations) {
+            let path = fleet_path(fleet, "/policy/declarations");
+            update(client, &path, |_: Option<api::DeclarationRule>| Ok(rule)).await?;
+            fleet_policy = fetch(client, fleet).await?;
+        }
         output.print(&fleet_policy, format_policy)
+    }
+
+    /// The rule to store, if it changes. A preset alone leaves a group alone that has no such rule yet.
+    fn declaration_rule(
+        &self,
+        stored: Option<api::DeclarationRule>,
+    ) -> Option<api::DeclarationRule> {
+        let of_preset = stored
+            .and(self.preset)
+            .map(|preset| preset == PolicyPreset::Recommended);
+        let required = self.require_declarations.or(of_preset)?;
+        (required != stored.unwrap_or_default().required)
+            .then_some(api::DeclarationRule { required })
     }
 
     fn apply_to(&self, stored: Option<api::RolloutPolicy>) -> api::RolloutPolicy {

@@ -22,6 +22,7 @@ pub trait Resource: DeserializeOwned {
     }
 }
 
+impl Resource for api::DeclarationRule {}
 impl Resource for api::Destination {}
 impl Resource for api::Enforcement {}
 impl Resource for api::ExternalCheck {}

@@ -59,6 +59,10 @@ pub fn findings(findings: &[api::Finding], summary: &[api::FindingSummary]) -> V
 }
 
 fn finding(finding: &api::Finding) -> String {
+    // A warning about the change as a whole has no position.
+    if finding.severity == "warning" && finding.pointer.is_empty() && finding.line == 1 {
+        return format!("warning: {}", finding.message);
+    }
     format!(
         "{} line {}, column {}: {}",
         finding.severity, finding.line, finding.column, finding.message

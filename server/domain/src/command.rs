@@ -423,4 +423,14 @@ pub enum Command {
     },
     /// Replaces the conditions of these nodes.
     SetNodeConditions(Vec<(NodeId, crate::NodeConditions)>),
+    RecordInputs {
+        node_id: NodeId,
+        reports: Vec<crate::InputReport>,
+    },
+    /// Sets whether a lost protection, or a lost input in use, needs a declaration.
+    RequireDeclarations {
+        fleet: FleetName,
+        is_required: bool,
+        by: String,
+    },
 }

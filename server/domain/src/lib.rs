@@ -19,6 +19,7 @@ mod idempotency;
 mod identity;
 mod ids;
 mod incident;
+mod input_usage;
 mod keyring;
 mod license;
 mod life_cycle;
@@ -93,6 +94,7 @@ pub use incident::{
     IncidentSubject, IncidentValue, MAX_INCIDENTS, MAX_OPEN_INCIDENTS, REQUESTS_REFUSED_KIND,
     TRAFFIC_FALLEN_KIND,
 };
+pub use input_usage::{CountedEndpoint, InputReport, InputUsage, NameUsage, USAGE_LEVEL};
 pub use keyring::{GossipKeyId, GossipKeyRecord, GossipKeyring};
 pub use license::{
     FREE_LEVEL, FREE_MAX_NODES, LicenseCheck, LicenseClaims, LicenseLimits, LicenseRecord,

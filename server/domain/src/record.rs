@@ -132,6 +132,8 @@ pub enum RecordKey {
     ChangeCounters(FleetName),
     NodeConditions(NodeId),
     LastFoldedFleet,
+    InputUsage(FleetName, crate::CountedEndpoint),
+    RequiredDeclarations(FleetName),
 }
 
 /// A persisted record that cannot be read.
@@ -163,7 +165,10 @@ const FORMAT_VERSION: u8 = 1;
 impl RecordKey {
     /// Whether the record holds measurements of traffic. A state without any such record is still consistent.
     pub fn is_statistics(&self) -> bool {
-        matches!(self, Self::Series(_) | Self::Recent(_) | Self::Window(_))
+        matches!(
+            self,
+            Self::Series(_) | Self::Recent(_) | Self::Window(_) | Self::InputUsage(..)
+        )
     }
 
     /// Returns a readable name for the kind of the record.
@@ -191,6 +196,8 @@ impl RecordKey {
             Self::Secret => "secret",
             Self::Certificate(_) => "certificate",
             Self::LicenseNotes => "licence notes",
+            Self::InputUsage(..) => "input usage",
+            Self::RequiredDeclarations(_) => "required declarations",
             Self::NodeConditions(_) => "node conditions",
             Self::NodeNote(_) => "node note",
             Self::Keyring => "key ring",

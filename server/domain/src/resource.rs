@@ -30,6 +30,7 @@ pub enum ResourceKey {
     Composition(FleetName),
     /// A team's publications. Their revision changes when one is added.
     TeamEndpoints(FleetName, String),
+    Declarations(FleetName),
 }
 
 impl fmt::Display for ResourceKey {
@@ -41,6 +42,7 @@ impl fmt::Display for ResourceKey {
             Self::Judge(fleet) => write!(f, "judge of fleet {fleet}"),
             Self::Check(fleet, name) => write!(f, "check {name} of fleet {fleet}"),
             Self::Enforcement(fleet) => write!(f, "enforcement of fleet {fleet}"),
+            Self::Declarations(fleet) => write!(f, "rule for declarations of fleet {fleet}"),
             Self::Freeze(fleet) => write!(f, "freeze of fleet {fleet}"),
             Self::Destination(name) => write!(f, "destination {name}"),
             Self::SignInProvider(name) => write!(f, "sign-in provider {name}"),
@@ -73,6 +75,10 @@ impl ClusterState {
             }
             ResourceKey::Check(fleet, name) => encode(self.fleet_judge(fleet).checks.get(name)?),
             ResourceKey::Enforcement(fleet) => encode(&self.enforcement(fleet)?),
+            ResourceKey::Declarations(fleet) => {
+                self.fleet(fleet)?;
+                encode(&self.requires_declarations(fleet))
+            }
             ResourceKey::Freeze(fleet) => encode(self.freeze(fleet)?),
             ResourceKey::Destination(name) => {
                 encode(&(&self.destination(name)?.config, self.routings.get(name)))

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use krakend_usage::MediaType;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -57,6 +58,14 @@ impl EndpointSample {
 
     /// A pseudo status code for the 500 responses that replace a backend's 4xx. They count under 500 too.
     pub const BACKEND_4XX_AS_500: u16 = 1_003;
+
+    /// A pseudo status code for the successful responses without content. They count under their media type too.
+    pub const EMPTY: u16 = 1_004;
+
+    /// The pseudo status code for the successful responses of this media type. Older nodes report none of them.
+    pub fn media_type_code(media_type: MediaType) -> u16 {
+        1_010 + media_type as u16
+    }
 
     /// Request counts by status code, excluding pseudo codes such as [`Self::BYTES_SENT`].
     pub fn statuses(&self) -> impl Iterator<Item = (u16, u64)> + '_ {

@@ -65,6 +65,7 @@ impl WatchTopic {
             | RecordKey::FleetJudge(_)
             | RecordKey::RolloutJudge(..)
             | RecordKey::Enforcement(_)
+            | RecordKey::RequiredDeclarations(_)
             | RecordKey::RolloutReview(..)
             | RecordKey::Team(..)
             | RecordKey::TeamChange(..)
@@ -96,6 +97,7 @@ impl WatchTopic {
             RecordKey::AccessList(_) | RecordKey::AccessEntry(..) => Some(Self::Access),
             RecordKey::Meta
             | RecordKey::ApiKeyUsage(..)
+            | RecordKey::InputUsage(..)
             | RecordKey::Lineage
             | RecordKey::Backup
             | RecordKey::StagedBody(_)

@@ -31,8 +31,12 @@ fn sources(folder: &str) -> Vec<(PathBuf, String)> {
 }
 
 /// The folders of the crates in each layer, lowest first.
-const LAYERS: [&[&str]; 7] = [
-    &["server/config/routing", "server/support/forwarded"],
+const LAYERS: [&[&str]; 8] = [
+    &[
+        "server/config/routing",
+        "server/support/forwarded",
+        "server/support/usage",
+    ],
     &[
         "server/domain",
         "server/api",
@@ -58,7 +62,6 @@ const LAYERS: [&[&str]; 7] = [
         "server/config/redact",
         "server/support/connect",
         "server/tools/limiter-bench",
-        "server/tools/judge-bench",
     ],
     &["server/raft", "server/gateway", "server/config/bundle"],
     &[
@@ -68,12 +71,14 @@ const LAYERS: [&[&str]; 7] = [
         "jepsen-like-tests/scenario",
     ],
     &["server/publishing"],
+    &["server/tools/judge-bench"],
     &[
         "server/manager",
         "server/ctl",
         "server/raft/tests",
         "server/tools/bench",
         "server/tools/change-sim",
+        "server/tools/edit-bench",
         "server/tools/incident-bench",
         "server/tools/fuzz",
         "web",
@@ -181,6 +186,7 @@ fn gossip_storage_and_gateway_know_nothing_of_the_cluster() {
             "krakend-redact",
             "krakend-routing",
             "krakend-template",
+            "krakend-usage",
         ];
         let mut names = all[folder]
             .iter()

@@ -80,6 +80,8 @@ pub enum AdmissionError {
         "teams share their rollouts, so only the fleet's policy and thresholds apply: leave out those options"
     )]
     SharedRollout,
+    #[error("{0}")]
+    UndeclaredLosses(crate::UndeclaredLosses),
     #[error(transparent)]
     Declaration(#[from] krakend_teams::DeclarationError),
     #[error("fleet {fleet} has no version {number}")]

@@ -10,10 +10,12 @@ use krakend_teams::scope_declarations;
 
 use crate::{
     AdmissionContext, AdmissionError, ComposeError, FleetComposer, Precondition, PublishContext,
-    PublishError, TeamDraft, digests,
+    PublishError, TeamDraft, UndeclaredLosses,
+    diff::Consequence,
+    digests,
     document::{DocumentError, LARGE_DOCUMENT_BYTES},
     edit::admit_edit,
-    endpoints_base, legacy,
+    endpoints_base, legacy, losses,
     revert::declare_revert,
     submission::{Submission, Submitted, new_version, submit},
 };
@@ -38,25 +40,75 @@ pub enum DraftBase {
 }
 
 pub async fn publish<C: PublishContext>(context: &C, draft: &Draft) -> Submitted<C> {
-    submit(context, || prepare(context, draft)).await
+    submit(context, || async {
+        let prepared = prepare(context, draft).await?;
+        let is_required = context.inspect(|state| state.requires_declarations(&draft.fleet));
+        if is_required {
+            let state = Box::pin(context.latest_state()).await?;
+            let (_, undeclared) = Box::pin(prepared.compare(context, state, false)).await?;
+            if let Some(undeclared) = undeclared {
+                return Err(AdmissionError::UndeclaredLosses(undeclared).into());
+            }
+        }
+        Ok(prepared.submission)
+    })
+    .await
+}
+
+/// A draft that has passed its checks.
+struct PreparedDraft {
+    submission: Submission,
+    /// The owner's new part with the platform's. `None` for a repetition.
+    document: Option<Bytes>,
+}
+
+impl PreparedDraft {
+    /// Returns the consequences, and those of them for which the fleet's policy refuses the draft.
+    async fn compare<C: AdmissionContext>(
+        &self,
+        context: &C,
+        state: ClusterState,
+        shows_client_names: bool,
+    ) -> Result<(Vec<Consequence>, Option<UndeclaredLosses>), PublishError<C::Error>> {
+        let Submission { fleet, request, .. } = &self.submission;
+        let Some(document) = self.document.clone() else {
+            return Ok((Vec::new(), None));
+        };
+        let composer = FleetComposer::new(&state, fleet);
+        let owner = request.kind.owner().clone();
+        let found =
+            losses::consequences(context, composer, owner, document, shows_client_names).await?;
+        let mut undeclared = None;
+        if losses::must_declare(context, &state, &self.submission) {
+            undeclared = losses::undeclared(&state, fleet, request, &found);
+        }
+        Ok((found, undeclared))
+    }
 }
 
 /// The expected outcome of publishing a valid draft.
 pub struct Prediction {
     /// An error is a refusal that passes with time, or that another option lifts.
     pub decision: Result<Decision, CommandError>,
+    /// Whether it would be refused for losses that are not declared. They are among the warnings.
+    pub lacks_declarations: bool,
     pub warnings: ConfigReport,
 }
 
-/// Decides as [`publish`] would, and writes nothing.
+/// Decides as [`publish`] would, and writes nothing. With `shows_client_names`, the warnings quote the names that clients choose.
 pub async fn check<C: AdmissionContext>(
     context: &C,
     draft: &Draft,
+    shows_client_names: bool,
 ) -> Result<Prediction, PublishError<C::Error>> {
-    let submission = prepare(context, draft).await?;
+    let prepared = prepare(context, draft).await?;
     // A check also works without a quorum.
-    let decision = submission.decide(context, &context.inspect(ClusterState::clone));
-    let mut warnings = submission.warnings;
+    let state = context.inspect(ClusterState::clone);
+    let decision = prepared.submission.decide(context, &state);
+    let (consequences, undeclared) =
+        Box::pin(prepared.compare(context, state, shows_client_names)).await?;
+    let mut warnings = prepared.submission.warnings;
+    warnings.prepend(losses::to_warnings(&consequences, undeclared.as_ref()));
     if let Err(refusal) = &decision {
         let code = match refusal {
             CommandError::PolicyEnforced { .. } | CommandError::PolicyBindsGrant(_) => {
@@ -69,17 +121,24 @@ pub async fn check<C: AdmissionContext>(
         let finding = Finding::new(FindingSeverity::Warning, code, String::new(), message);
         warnings.prepend(ConfigReport::from_finding(finding));
     }
-    Ok(Prediction { decision, warnings })
+    Ok(Prediction {
+        decision,
+        lacks_declarations: undeclared.is_some(),
+        warnings,
+    })
 }
 
 async fn prepare<C: AdmissionContext>(
     context: &C,
     draft: &Draft,
-) -> Result<Submission, PublishError<C::Error>> {
+) -> Result<PreparedDraft, PublishError<C::Error>> {
     if draft.request.repetition == Repetition::IfChanged
         && let Some(repeated) = Box::pin(find_repeated_job(context, draft)).await?
     {
-        return Ok(repeated);
+        return Ok(PreparedDraft {
+            submission: repeated,
+            document: None,
+        });
     }
     match draft.request.kind.owner() {
         Owner::Platform => prepare_document(context, draft).await,
@@ -159,7 +218,7 @@ fn scoped_request<E>(
 async fn prepare_document<C: AdmissionContext>(
     context: &C,
     draft: &Draft,
-) -> Result<Submission, PublishError<C::Error>> {
+) -> Result<PreparedDraft, PublishError<C::Error>> {
     let fleet = &draft.fleet;
     let admitted = admit_edit(context, draft).await?;
     let mut request = draft.request.clone();
@@ -197,12 +256,16 @@ async fn prepare_document<C: AdmissionContext>(
         precondition = Some(Precondition::same_composition(state, fleet));
     }
     version.publication.parent = parent;
-    Ok(Submission {
+    let submission = Submission {
         fleet: fleet.clone(),
         request,
         content: ChangeContent::Document(Box::new(version)),
         precondition,
         warnings: admitted.warnings,
+    };
+    Ok(PreparedDraft {
+        submission,
+        document: Some(admitted.body),
     })
 }
 
@@ -210,7 +273,7 @@ async fn prepare_endpoints<C: AdmissionContext>(
     context: &C,
     draft: &Draft,
     team: &str,
-) -> Result<Submission, PublishError<C::Error>> {
+) -> Result<PreparedDraft, PublishError<C::Error>> {
     let composer = FleetComposer::new(&context.latest_state().await?, &draft.fleet);
     let team_draft = TeamDraft::read(context, &composer, team, &draft.body).await?;
     let mut request = scoped_request(&composer.state, draft)?;
@@ -243,7 +306,10 @@ async fn prepare_endpoints<C: AdmissionContext>(
         ));
     }
     if is_unchanged {
-        return Ok(submission);
+        return Ok(PreparedDraft {
+            submission,
+            document: None,
+        });
     }
     if let Some(DraftBase::Endpoints(base)) = &draft.base {
         submission.precondition = Some(require_base(context, &composer, team, base).await?);
@@ -256,7 +322,10 @@ async fn prepare_endpoints<C: AdmissionContext>(
         &team_draft.with_platform,
     )
     .await?;
-    Ok(submission)
+    Ok(PreparedDraft {
+        submission,
+        document: Some(team_draft.with_platform),
+    })
 }
 
 async fn require_base<C: AdmissionContext>(

@@ -186,6 +186,7 @@ fn describe_record(record: &AuditRecord) -> String {
         "set-log-level" => "set the log level of",
         "restart-gateway" => "restarted the gateway of",
         "invite-manager" => "invited a manager with",
+        "set-declarations" => "set whether losses need a declaration in",
         "set-policy" => "set the rollout policy of",
         "set-check" => "set the external check",
         "remove-check" => "removed the external check",

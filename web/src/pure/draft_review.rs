@@ -33,16 +33,16 @@ pub fn outdated_source(source: u64, current: u64) -> Option<(String, String)> {
     Some((lead, rest))
 }
 
-/// Whether a version removes an endpoint or a protection.
+/// Whether a version removes an endpoint, a protection or an input in use.
 #[must_use]
 pub fn takes_away(diff: &ConfigurationDiff) -> bool {
-    diff.endpoints_removed > 0 || !diff.lost_protections.is_empty()
+    diff.endpoints_removed > 0 || diff.consequences.iter().any(|loss| loss.expect.is_some())
 }
 
 /// Everything that a team's publication changes, the gravest first.
 #[must_use]
 pub fn team_lines(diff: &ConfigurationDiff) -> Vec<(String, String)> {
-    let mut lines = protection_lines(diff);
+    let mut lines = consequence_lines(diff);
     let removed = diff
         .changes
         .iter()
@@ -55,13 +55,18 @@ pub fn team_lines(diff: &ConfigurationDiff) -> Vec<(String, String)> {
     lines
 }
 
-/// A version's invalid certificates, the protections that it drops, and those that it may weaken. The list is never cut, because any entry may be the one that matters.
+/// A version's invalid certificates, what it does to today's clients, and the protections that it may weaken. The list is never cut, because any entry may be the one that matters.
 #[must_use]
-pub fn protection_lines(diff: &ConfigurationDiff) -> Vec<(String, String)> {
-    let lost = diff
-        .lost_protections
-        .iter()
-        .map(|it| ("Less protection:".to_owned(), format!("it drops {it}.")));
+pub fn consequence_lines(diff: &ConfigurationDiff) -> Vec<(String, String)> {
+    let consequences = diff.consequences.iter().map(|consequence| {
+        let lead = match consequence.kind.as_str() {
+            "lost-protection" => "Less protection:",
+            "lost-input" => "Lost input:",
+            "new-host" => "New host:",
+            _ => "Warning:",
+        };
+        (lead.to_owned(), format!("{}.", consequence.description))
+    });
     let changed = diff.changed_protections.iter().map(|it| {
         (
             "Changed protection:".to_owned(),
@@ -70,7 +75,24 @@ pub fn protection_lines(diff: &ConfigurationDiff) -> Vec<(String, String)> {
     });
     let certificates = (diff.certificate_warnings.iter())
         .map(|it| ("Invalid certificate:".to_owned(), format!("{it}.")));
-    certificates.chain(lost).chain(changed).collect()
+    certificates.chain(consequences).chain(changed).collect()
+}
+
+/// The values for `expect` that an author can tick, each with its label. A loss may need one even without a staged rollout.
+#[must_use]
+pub fn declaration_choices(diff: &ConfigurationDiff, is_staged: bool) -> Vec<(String, String)> {
+    let losses = diff.consequences.iter();
+    let losses = losses.filter_map(|loss| Some((loss.expect.as_ref()?, &loss.description)));
+    let judged = diff.declarable.iter().filter(|_| is_staged);
+    let judged = judged.map(|change| (&change.expect, &change.description));
+    let mut choices = Vec::<(String, String)>::new();
+    for (expect, description) in losses.chain(judged) {
+        match choices.iter_mut().find(|(known, _)| known == expect) {
+            Some((_, label)) => *label += &format!("; {description}"),
+            None => choices.push((expect.clone(), description.clone())),
+        }
+    }
+    choices
 }
 
 /// The added and changed parts, with the settings of the whole service first and new endpoints last. Removed endpoints have a warning of their own.
@@ -150,12 +172,15 @@ mod tests {
         changes.extend(vec![change; 13]);
         let diff = json!({
             "fleet": "", "from": 1, "to": 0, "endpoints_added": 0, "endpoints_changed": 9, "endpoints_removed": 0,
-            "changes": changes, "unified": "", "lost_protections": vec!["a check"; 13], "certificate_warnings": ["it expired"],
+            "changes": changes, "unified": "", "consequences": vec![json!({"kind": "lost-protection", "description": "GET /a loses a check"}); 13], "certificate_warnings": ["it expired"],
         });
         let diff = serde_json::from_value(diff).expect("a diff");
-        let lost: Vec<_> = protection_lines(&diff).into_iter().map(|it| it.1).collect();
+        let lost: Vec<_> = consequence_lines(&diff)
+            .into_iter()
+            .map(|it| it.1)
+            .collect();
         assert_eq!(lost[0], "it expired.");
-        assert_eq!(lost[1..], ["it drops a check."; 13]);
+        assert_eq!(lost[1..], ["GET /a loses a check."; 13]);
         let lines = change_lines(&diff);
         assert_eq!(lines[0].1.chars().count(), MAX_DETAIL_CHARS + 1);
         assert_eq!(lines[13].1, "And 3 others.");

@@ -77,6 +77,7 @@ mod tests {
         let mut diff = ConfigurationDiff {
             files: Vec::new(),
             declarable: Vec::new(),
+            consequences: Vec::new(),
             lost_protections: Vec::new(),
             changed_protections: Vec::new(),
             certificate_warnings: Vec::new(),

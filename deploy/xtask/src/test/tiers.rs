@@ -86,6 +86,7 @@ pub static SELECTIONS: &[(&str, QuickSelection)] = &[
         "krakend-change-sim::short_run",
         Only(&["a_failure_is_shrunk"]),
     ),
+    ("krakend-edit-bench::short_run", Only(&["every_edit"])),
     ("krakend-incident-bench::short_run", Only(&[])),
     ("krakend-limiter-bench::short_run", Only(&[])),
 ];

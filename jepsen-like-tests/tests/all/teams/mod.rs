@@ -51,12 +51,12 @@ impl TestTeam {
         })
     }
 
+    pub fn token_flag(&self) -> String {
+        format!("--token-file {}/token", self.dir.display())
+    }
+
     fn flags(&self) -> String {
-        format!(
-            "--team {} --token-file {}/token",
-            self.name,
-            self.dir.display()
-        )
+        format!("--team {} {}", self.name, self.token_flag())
     }
 
     /// Writes the team's directory, and returns the arguments that name it.

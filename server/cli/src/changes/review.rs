@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{ChangeId, follow::status_line, is_unknown_route, released};
 use crate::{
     client::ApiClient,
-    configuration::{change_heading, format_counts, protection_lines},
+    configuration::{change_heading, consequence_lines, format_counts},
     hint::fleet_flag,
     output::OutputFormat,
     tables::format_labelled,
@@ -97,7 +97,7 @@ fn format_changes(diff: &api::ConfigurationDiff, removed: &[api::RemovedEndpoint
         diff.from,
         format_counts(diff)
     )];
-    lines.extend(protection_lines(diff));
+    lines.extend(consequence_lines(diff));
     for change in &diff.changes {
         let traffic = removed.iter().find(|removed| {
             change.method.as_ref() == Some(&removed.method)

@@ -101,7 +101,13 @@ impl CheckArgs {
                     .map(|prediction| prediction.message.clone()),
             );
             lines.join("\n")
-        })
+        })?;
+        let mut codes = checked.findings.iter().map(|finding| &finding.code);
+        ensure!(
+            !codes.any(|code| code == "undeclared-loss"),
+            "correct each loss, or declare it by flag or in the directory's file `expect`"
+        );
+        Ok(())
     }
 }
 

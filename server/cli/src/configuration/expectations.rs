@@ -62,11 +62,13 @@ pub fn covers(declared: &str, candidate: &str) -> bool {
 }
 
 /// Like [`covers`], but a `client-errors` declaration with a path also covers that endpoint's removal, because its 404s are
-/// reported as client errors.
+/// reported as client errors, and `lost-protection` covers `rejections-gone`.
 fn covers_or_implies(declared: &str, candidate: &str) -> bool {
     let removed = candidate.strip_prefix("removed:");
     let as_reported = removed.filter(|_| declared.contains('/'));
+    let gone = candidate.strip_prefix("rejections-gone");
     covers(declared, candidate)
+        || gone.is_some_and(|endpoint| covers(declared, &format!("lost-protection{endpoint}")))
         || as_reported.is_some_and(|it| covers(declared, &format!("client-errors:{it}")))
 }
 
@@ -102,12 +104,21 @@ pub fn unmatched<'d>(diff: &api::ConfigurationDiff, declared: &'d [String]) -> V
     let is_matched = |declared: &str| {
         let finding = declared.split(':').next().unwrap_or_default();
         // A diff does not list all candidates for the other kinds of finding, so any change to their endpoint counts as a match.
-        let is_unlisted = !["removed", "rejections-gone"]
+        let is_unlisted = ![
+            "removed",
+            "rejections-gone",
+            "lost-protection",
+            "lost-input",
+        ]
+        .iter()
+        .any(|it| covers(finding, it));
+        let losses = diff.consequences.iter().flat_map(|loss| &loss.expect);
+        let mut candidates = diff
+            .declarable
             .iter()
-            .any(|it| covers(finding, it));
-        diff.declarable
-            .iter()
-            .any(|it| covers(declared, &it.expect))
+            .map(|change| &change.expect)
+            .chain(losses);
+        candidates.any(|candidate| covers(declared, candidate))
             || (is_unlisted && !declared.contains('/'))
             || (is_unlisted
                 && changed

@@ -378,7 +378,7 @@ fn format_changes(
     if more > 0 {
         lines.push(format!("and {more} more: `{full_list_command}`"));
     }
-    lines.extend(protection_lines(diff));
+    lines.extend(consequence_lines(diff));
     lines.join("\n")
 }
 
@@ -403,16 +403,25 @@ pub fn format_diff(diff: &api::ConfigurationDiff) -> String {
             }
         }
     }
-    lines.extend(protection_lines(diff));
+    lines.extend(consequence_lines(diff));
     lines.join("\n")
 }
 
 /// The list is never cut, because any entry may be the one that matters.
-pub fn protection_lines(diff: &api::ConfigurationDiff) -> impl Iterator<Item = String> {
-    let lost = diff.lost_protections.iter();
+pub fn consequence_lines(diff: &api::ConfigurationDiff) -> Vec<String> {
+    let mut lines = Vec::new();
+    for consequence in &diff.consequences {
+        let kind = consequence.kind.replace('-', " ");
+        lines.push(format!("{kind}: {}", consequence.description));
+    }
+    // An older manager sends no consequences.
+    if lines.is_empty() {
+        let lost = diff.lost_protections.iter();
+        lines.extend(lost.map(|protection| format!("lost protection: {protection}")));
+    }
     let changed = diff.changed_protections.iter();
-    lost.map(|protection| format!("lost protection: {protection}"))
-        .chain(changed.map(|protection| format!("changed protection: {protection}")))
+    lines.extend(changed.map(|protection| format!("changed protection: {protection}")));
+    lines
 }
 
 pub fn format_counts(diff: &api::ConfigurationDiff) -> String {
@@ -469,6 +478,7 @@ mod tests {
             unified: String::new(),
             files: Vec::new(),
             declarable: Vec::new(),
+            consequences: Vec::new(),
             lost_protections: vec!["a check".into()],
             changed_protections: Vec::new(),
             certificate_warnings: Vec::new(),

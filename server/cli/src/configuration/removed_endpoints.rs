@@ -185,6 +185,7 @@ mod tests {
             unified: String::new(),
             files: Vec::new(),
             declarable: Vec::new(),
+            consequences: Vec::new(),
             lost_protections: Vec::new(),
             changed_protections: Vec::new(),
             certificate_warnings: Vec::new(),

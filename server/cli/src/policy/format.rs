@@ -43,6 +43,10 @@ pub fn format_policy(fleet_policy: &api::FleetPolicy) -> String {
             "these count only in rollouts that have a window (--verify)".into(),
         ));
     }
+    if fleet_policy.declarations.is_some_and(|rule| rule.required) {
+        let rule = "a lost protection, or a lost input in use, needs `--expect`";
+        rows.push(("Losses", rule.into()));
+    }
     if let Some(enforcement) = fleet_policy.enforcement {
         let review = if enforcement.second_person {
             "; a second person approves each version first"
@@ -184,6 +188,7 @@ mod tests {
     #[test]
     fn a_policy_is_shown_with_the_freeze_and_what_a_rollout_would_do() {
         let mut fleet_policy = api::FleetPolicy {
+            declarations: None,
             enforcement: None,
             fleet: "edge".into(),
             policy: None,

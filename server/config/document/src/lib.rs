@@ -8,6 +8,7 @@ mod migrate;
 mod namespaces;
 mod protection;
 mod protection_changes;
+mod protection_loss;
 mod syntax;
 mod translate;
 mod view;
@@ -19,8 +20,9 @@ pub use namespaces::{
     NamespaceEffect, NamespaceSpec, OptionPlace, RESTRICTING_OPTIONS, TLS_FILE_OPTIONS, aliases,
     is_fleet_wide, is_public_url_option, short_namespace,
 };
-pub use protection::{bypassed_protections, missing_protections};
+pub use protection::{bypassed_protections, missing_protections, paired_backends};
 pub use protection_changes::ProtectionChanges;
+pub use protection_loss::ProtectionLoss;
 pub use syntax::SyntaxVersion;
 pub use translate::{
     TranslateError, TranslationNote, TranslationReport, TranslationTarget, shorten_namespaces,

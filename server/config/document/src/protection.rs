@@ -8,6 +8,7 @@ use serde_json::Value;
 use crate::matcher::{
     EndpointPair, MatchMode, RouteTransfer, RouteTransfers, matches, pair_endpoints,
 };
+use crate::protection_loss::ProtectionLoss;
 use crate::view::{endpoint_key, member, objects, route, text};
 use crate::{NamespaceEffect, NamespaceSpec, RESTRICTING_OPTIONS, namespace, namespaces_of};
 
@@ -90,7 +91,7 @@ fn compare_rules(location: &str, preview: &Value, rendering: &Value, fewer: &mut
 }
 
 /// Each backend of `rendering` with its number, after its counterpart in `preview`.
-pub(crate) fn paired_backends<'v>(
+pub fn paired_backends<'v>(
     preview: &'v Value,
     rendering: &'v Value,
 ) -> Vec<(usize, &'v Value, &'v Value)> {
@@ -124,52 +125,48 @@ pub(crate) fn compare(
     rendering: &Value,
     missing: &mut Vec<String>,
 ) {
-    let rendered = protections(rendering);
-    for protection in protections(preview) {
+    let losses = losses(preview, rendering);
+    missing.extend(losses.iter().map(|loss| loss.at(location)));
+}
+
+/// The protections of one service, endpoint or backend that its new form lacks.
+pub(crate) fn losses<'v>(old: &'v Value, new: &'v Value) -> Vec<ProtectionLoss<'v>> {
+    let mut losses = Vec::new();
+    let kept = protections(new);
+    for protection in protections(old) {
         // A namespace that is missing as a whole is reported once, not with each of its options.
         let is_implied =
-            protection.option.is_some() && rendered.iter().all(|it| it.name != protection.name);
-        if rendered.contains(&protection) || is_implied {
-            continue;
+            protection.option.is_some() && kept.iter().all(|other| other.name != protection.name);
+        if !kept.contains(&protection) && !is_implied {
+            let ProtectionSetting { name, option } = protection;
+            losses.push(ProtectionLoss::Setting { name, option });
         }
-        missing.push(match protection.option {
-            Some(option) => format!("{option:?} in {:?} of {location}", protection.name),
-            None => format!("{:?} of {location}", protection.name),
-        });
     }
-    for (name, options) in namespaces_of(rendering) {
-        let before = namespace(preview, name).unwrap_or(&Value::Null);
+    // A check that is new as a whole takes nothing away.
+    let had_check = namespace(old, "auth/validator")
+        .or(namespace(old, "auth/api-keys"))
+        .is_some();
+    for (name, options) in namespaces_of(new) {
+        let before = namespace(old, name).unwrap_or(&Value::Null);
         let widening = NamespaceSpec::find(name).map_or(&[][..], |spec| spec.widening_options);
-        // A check that is new as a whole takes nothing away.
-        let had_check = namespace(preview, "auth/validator")
-            .or(namespace(preview, "auth/api-keys"))
-            .is_some();
         for option in widening {
             if had_check && is_set(&options[option]) && !is_set(&before[option]) {
-                missing.push(format!(
-                    "the restriction that {option:?} in {name:?} lifts from {location}"
-                ));
+                losses.push(ProtectionLoss::Lifted { name, option });
             }
         }
     }
-    let deleted = deleted_fields(rendering);
-    for field in deleted_fields(preview) {
-        if !deleted.iter().any(|it| matches(field, it)) {
-            missing.push(format!(
-                "the deletion of {field:?} in \"flatmap_filter\" of {location}"
-            ));
-        }
+    let lacking = |before: Vec<&'v str>, after: Vec<&'v str>| {
+        let fields = before.into_iter();
+        fields.filter(move |field| !after.iter().any(|kept| matches(field, kept)))
+    };
+    let undeleted = lacking(deleted_fields(old), deleted_fields(new));
+    losses.extend(undeleted.map(ProtectionLoss::DeletedField));
+    // If no fields are denied at all, the whole filter was already reported above.
+    if !listed_fields(new, "deny").is_empty() {
+        let undenied = lacking(listed_fields(old, "deny"), listed_fields(new, "deny"));
+        losses.extend(undenied.map(ProtectionLoss::DeniedField));
     }
-    let denied = denied_fields(rendering);
-    // If the rendering denies no fields at all, the whole filter was already reported above.
-    for field in denied_fields(preview)
-        .into_iter()
-        .filter(|_| !denied.is_empty())
-    {
-        if !denied.iter().any(|it| matches(field, it)) {
-            missing.push(format!("{field:?} in \"deny\" of {location}"));
-        }
-    }
+    losses
 }
 
 /// Whether a service, an endpoint or a backend removes fields from responses.
@@ -190,8 +187,9 @@ fn deleted_fields(owner: &Value) -> Vec<&str> {
     fields.filter(|field| !field.is_empty()).collect()
 }
 
-fn denied_fields(owner: &Value) -> Vec<&str> {
-    let items = member(owner, "deny").and_then(Value::as_array);
+/// The fields in `allow` or `deny`.
+pub(crate) fn listed_fields<'v>(owner: &'v Value, key: &str) -> Vec<&'v str> {
+    let items = member(owner, key).and_then(Value::as_array);
     let fields = items.into_iter().flatten().filter_map(Value::as_str);
     fields.filter(|field| !field.is_empty()).collect()
 }

@@ -43,6 +43,7 @@ impl Command {
             Self::Team { .. } => crate::TEAM_LEVEL,
             Self::Change { .. } => crate::CHANGE_LEVEL,
             Self::SetNodeConditions(_) => crate::CONDITION_LEVEL,
+            Self::RecordInputs { .. } | Self::RequireDeclarations { .. } => crate::USAGE_LEVEL,
             Self::Access(_) => ACCESS_LEVEL,
             Self::RecordSamples { .. } | Self::SetBudget(_) | Self::ConfirmBudget { .. } => {
                 BUDGET_LEVEL

@@ -61,6 +61,13 @@ pub enum FindingKind {
     Restarts,
     NoTraffic,
     Redirects,
+    /// Responses that are empty, or have another media type.
+    Content,
+    /// Requests that stop arriving on the switched nodes.
+    MissingRequests,
+    /// This kind and the next are found in the documents, before any node changes.
+    LostProtection,
+    LostInput,
 }
 
 /// A finding that the publisher declares as intended, so that it does not fail the rollout.
@@ -167,7 +174,10 @@ impl JudgeOptions {
     /// Whether a finding of this kind is expected on `endpoint` (method, path). `None` matches only a declaration that names no
     /// endpoint.
     pub fn expects(&self, kind: FindingKind, endpoint: Option<(&str, &str)>) -> bool {
-        let mut of_kind = self.expected.iter().filter(|it| it.kind == kind);
+        let mut of_kind = self
+            .expected
+            .iter()
+            .filter(|declared| declared.kind.covers(kind));
         of_kind.any(|it| match (&it.endpoint, endpoint) {
             (None, _) => true,
             (Some(pattern), Some((method, path))) => pattern.matches(method, path),
@@ -178,7 +188,10 @@ impl JudgeOptions {
     /// Whether a finding of this kind is declared as expected with an explicit endpoint pattern that matches this method and
     /// path.
     pub fn expects_by_name(&self, kind: FindingKind, method: &str, path: &str) -> bool {
-        let of_kind = self.expected.iter().filter(|it| it.kind == kind);
+        let of_kind = self
+            .expected
+            .iter()
+            .filter(|declared| declared.kind.covers(kind));
         let mut patterns = of_kind.filter_map(|it| it.endpoint.as_ref());
         patterns.any(|it| it.matches(method, path))
     }
@@ -203,7 +216,7 @@ impl EndpointPattern {
 }
 
 impl FindingKind {
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 13] = [
         Self::Errors,
         Self::ClientErrors,
         Self::Redirects,
@@ -213,6 +226,10 @@ impl FindingKind {
         Self::Memory,
         Self::Restarts,
         Self::NoTraffic,
+        Self::Content,
+        Self::MissingRequests,
+        Self::LostProtection,
+        Self::LostInput,
     ];
 
     /// The same name that [`super::RolloutReason::kind`] returns for this finding.
@@ -227,7 +244,26 @@ impl FindingKind {
             Self::Memory => "memory",
             Self::Restarts => "restarts",
             Self::NoTraffic => "no-traffic",
+            Self::Content => "content",
+            Self::MissingRequests => "missing-requests",
+            Self::LostProtection => "lost-protection",
+            Self::LostInput => "lost-input",
         }
+    }
+
+    /// The feature level required to store a declaration of this kind.
+    pub fn needs_level(self) -> u32 {
+        match self {
+            Self::Content | Self::MissingRequests | Self::LostProtection | Self::LostInput => {
+                super::EVIDENCE_LEVEL
+            }
+            _ => JUDGE_LEVEL,
+        }
+    }
+
+    /// Whether a declaration of this kind covers a finding of the other. A protection that is given up rejects no requests.
+    fn covers(self, other: Self) -> bool {
+        self == other || (self == Self::LostProtection && other == Self::RejectionsGone)
     }
 
     pub fn is_node_level(self) -> bool {

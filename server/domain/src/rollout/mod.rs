@@ -10,12 +10,14 @@ mod evidence;
 mod external_check;
 mod history;
 mod impact;
+mod incident_hold;
 mod judge;
 mod judge_options;
 mod membership;
 mod planner;
 mod policy;
 mod reason;
+mod reason_text;
 mod step;
 mod stored_check;
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::batches::policy;
 use super::external_check::{CheckStatus, check_status};
+use super::incident_hold::hold;
 use super::{
     BatchMember, CheckOutcome, CheckResult, JUDGE_LEVEL, JudgeNote, JudgeVerdict, LowTrafficAction,
     Rollout, RolloutJudgement, RolloutPhase, RolloutReason, RolloutStep, TrafficComparison,
@@ -239,7 +240,8 @@ impl<'a> StepPlanner<'a> {
         if self.unreachable_member(0).is_some() {
             return phase_step(self).filter(|it| matches!(it, RolloutStep::Fail(..)));
         }
-        self.membership().or_else(|| phase_step(self))
+        let step = || hold(self.rollout, self.state, phase_step(self));
+        self.membership().or_else(step)
     }
 
     /// Fails the rollout if an active node refuses its order to switch, or misses its deadline.

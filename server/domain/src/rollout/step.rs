@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ComparisonDetails, JUDGE_LEVEL, MEMBERSHIP_LEVEL, ROLLOUT_LEVEL, RolloutReason,
+    ComparisonDetails, EVIDENCE_LEVEL, JUDGE_LEVEL, MEMBERSHIP_LEVEL, ROLLOUT_LEVEL, RolloutReason,
     TrafficComparison,
 };
 use crate::NodeId;
@@ -31,6 +31,8 @@ pub enum RolloutStep {
     Join(Vec<NodeId>),
     /// Wraps a step that stores a traffic comparison, and adds that comparison's pre-switch metrics and notes.
     WithDetails(Box<RolloutStep>, ComparisonDetails),
+    /// Sets or clears the reason for a pause, while the comparison goes on.
+    Hold(Option<RolloutReason>),
 }
 
 impl RolloutStep {
@@ -45,6 +47,7 @@ impl RolloutStep {
         match self {
             Self::Join(_) => MEMBERSHIP_LEVEL,
             Self::WithDetails(..) => JUDGE_LEVEL,
+            Self::Hold(_) => EVIDENCE_LEVEL,
             Self::Fail(reason, _) | Self::Observe(Some(reason), _) => reason.needs_level(),
             _ => ROLLOUT_LEVEL,
         }

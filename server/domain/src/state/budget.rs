@@ -38,6 +38,10 @@ impl ClusterState {
             .map(|(_, _, owner)| owner.inputs.len() * 200);
         let counted = [
             changes.chain(owners).sum(),
+            self.input_usage
+                .values()
+                .map(|usage| 400 + usage.names.len() * 150)
+                .sum(),
             self.teams.len() * 1_000,
             self.nodes().count() * 16_000,
             self.rollouts.iter().count() * 4_000,

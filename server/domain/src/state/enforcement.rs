@@ -42,6 +42,7 @@ fn governed_fleet(command: &Command) -> Option<&FleetName> {
         Command::DeclareFleet { name, .. } => Some(name),
         Command::SetPolicy { fleet, .. }
         | Command::SetJudgeSettings { fleet, .. }
+        | Command::RequireDeclarations { fleet, .. }
         | Command::BeginRollout { fleet, .. }
         | Command::SteerRollout { fleet, .. }
         | Command::Change { fleet, .. }
@@ -102,7 +103,11 @@ impl ApplyTransaction<'_> {
         is_admin: bool,
     ) -> Result<(), PolicyViolation> {
         match command.without_judge_options() {
-            Command::SetPolicy { .. } | Command::SetJudgeSettings { .. } if !is_admin => {
+            Command::SetPolicy { .. }
+            | Command::SetJudgeSettings { .. }
+            | Command::RequireDeclarations { .. }
+                if !is_admin =>
+            {
                 Err(PolicyViolation::PolicyChange)
             }
             Command::DeclareFleet { gateway, .. }

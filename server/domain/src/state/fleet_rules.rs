@@ -11,6 +11,11 @@ impl ClusterState {
         self.policies.get(fleet)
     }
 
+    /// Whether a lost protection, or a lost input in use, needs a declaration.
+    pub fn requires_declarations(&self, fleet: &FleetName) -> bool {
+        self.required_declarations.contains_key(fleet)
+    }
+
     pub fn freeze(&self, fleet: &FleetName) -> Option<&RolloutFreeze> {
         self.freezes.get(fleet)
     }
@@ -105,6 +110,10 @@ impl ClusterState {
     }
 }
 
+pub(super) fn describe_declarations(is_required: bool) -> &'static str {
+    if is_required { "required" } else { "optional" }
+}
+
 impl ApplyTransaction<'_> {
     /// Sets or removes a fleet's policy. A rollout in progress keeps the rules that it started with.
     pub(super) fn apply_set_policy(
@@ -129,6 +138,28 @@ impl ApplyTransaction<'_> {
             }
         };
         self.mark_changed(RecordKey::Policy(fleet.clone()));
+        self.emit(EventKind::PolicyChanged, text).fleet(fleet);
+        Ok(CommandOutput::Done)
+    }
+
+    pub(super) fn apply_require_declarations(
+        &mut self,
+        fleet: &FleetName,
+        is_required: bool,
+        by: &str,
+    ) -> Result<CommandOutput, CommandError> {
+        self.state.ensure_fleet(fleet)?;
+        if self.state.requires_declarations(fleet) == is_required {
+            return Ok(CommandOutput::Unchanged);
+        }
+        if is_required {
+            self.state.required_declarations.insert(fleet.clone(), ());
+        } else {
+            self.state.required_declarations.remove(fleet);
+        }
+        self.mark_changed(RecordKey::RequiredDeclarations(fleet.clone()));
+        let status = describe_declarations(is_required);
+        let text = format!("{by} made declarations of losses {status} in fleet {fleet}");
         self.emit(EventKind::PolicyChanged, text).fleet(fleet);
         Ok(CommandOutput::Done)
     }
@@ -201,6 +232,9 @@ impl ApplyTransaction<'_> {
         }
         if self.state.enforcements.remove(fleet).is_some() {
             self.mark_changed(RecordKey::Enforcement(fleet.clone()));
+        }
+        if self.state.required_declarations.remove(fleet).is_some() {
+            self.mark_changed(RecordKey::RequiredDeclarations(fleet.clone()));
         }
         if self.state.orders.remove(fleet).is_some() {
             self.mark_changed(RecordKey::Orders(fleet.clone()));

@@ -58,6 +58,7 @@ impl ApplyTransaction<'_> {
         let version_count = self.state.versions(name).count();
         self.state.versions.remove_fleet(name);
         self.prune_files();
+        self.prune_input_usage();
         self.prune_side_records();
         let tokens = self.state.join_tokens.values();
         let tokens = tokens.filter(|token| token.fleet == *name);

@@ -185,6 +185,7 @@ impl ApplyTransaction<'_> {
         self.prune_side_records();
         self.prune_expired_tokens();
         self.prune_orphaned_totals();
+        self.prune_input_usage();
         self.prune_access_lists();
         self.report_license_state();
         self.report_expired_leases();

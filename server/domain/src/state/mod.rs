@@ -26,6 +26,7 @@ mod forming;
 mod gateway_certificates;
 mod idempotent;
 mod incidents;
+mod input_usage;
 mod judge;
 mod keyring;
 mod leases;
@@ -170,6 +171,9 @@ pub struct ClusterState {
     pub(crate) changes: Table<Change>,
     pub(crate) owners: Table<OwnerRecord>,
     pub(crate) change_counters: Table<ChangeCounters>,
+    pub(crate) input_usage: OrdMap<(FleetName, crate::CountedEndpoint), Arc<crate::InputUsage>>,
+    /// The fleets in which a lost protection or input needs a declaration.
+    pub(crate) required_declarations: OrdMap<FleetName, ()>,
     pub(crate) node_conditions: OrdMap<NodeId, crate::NodeConditions>,
     legacy: legacy::LegacyRecords,
 }
@@ -347,6 +351,14 @@ impl ApplyTransaction<'_> {
                 by,
                 problem,
             } => self.apply_report_restart(*node_id, by, problem.as_deref()),
+            Command::RecordInputs { node_id, reports } => {
+                Ok(self.apply_record_inputs(*node_id, reports))
+            }
+            Command::RequireDeclarations {
+                fleet,
+                is_required,
+                by,
+            } => self.apply_require_declarations(fleet, *is_required, by),
             Command::SetNodeConditions(changes) => Ok(self.apply_set_node_conditions(changes)),
             Command::ReportDrift { node_id, drift } => {
                 self.apply_report_drift(*node_id, drift.as_ref())

@@ -85,6 +85,13 @@ impl ClusterState {
             RecordKey::SignInProvider(name) => self.sign_in_providers.get(name).map(encode),
             RecordKey::SignInRule(name) => self.sign_in_rules.get(name).map(encode),
             RecordKey::Enforcement(fleet) => self.enforcements.get(fleet).map(encode),
+            RecordKey::RequiredDeclarations(fleet) => {
+                self.required_declarations.get(fleet).map(encode)
+            }
+            RecordKey::InputUsage(fleet, endpoint) => {
+                let key = (fleet.clone(), endpoint.clone());
+                self.input_usage.get(&key).map(encode)
+            }
             RecordKey::TokenScope(id) => self.token_scopes.get(id).map(encode),
             RecordKey::Drain(id) => self.drains.get(id).map(encode),
             RecordKey::NodeConditions(id) => self
@@ -230,6 +237,14 @@ impl ClusterState {
             RecordKey::NodeConditions(id) => {
                 self.node_conditions
                     .insert(*id, Format::decode(&key, value)?);
+            }
+            RecordKey::RequiredDeclarations(fleet) => {
+                self.required_declarations
+                    .insert(fleet.clone(), decode(&key, value)?);
+            }
+            RecordKey::InputUsage(fleet, endpoint) => {
+                self.input_usage
+                    .insert((fleet.clone(), endpoint.clone()), decode(&key, value)?);
             }
             RecordKey::NodeNote(id) => {
                 self.gossip_blockages.insert(*id, decode(&key, value)?);

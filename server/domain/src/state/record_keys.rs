@@ -6,9 +6,19 @@ use crate::{AuditTrail, RecordKey, WindowKey};
 impl ClusterState {
     pub(super) fn keys(&self) -> impl Iterator<Item = RecordKey> + '_ {
         // A single chain would exceed the compiler's recursion limit in the crates that use it.
-        let groups: [Box<dyn Iterator<Item = RecordKey> + Send>; 2] =
-            [Box::new(self.group_keys()), Box::new(self.fleet_keys())];
+        let groups: [Box<dyn Iterator<Item = RecordKey> + Send>; 3] = [
+            Box::new(self.group_keys()),
+            Box::new(self.fleet_keys()),
+            Box::new(self.usage_keys()),
+        ];
         groups.into_iter().flatten()
+    }
+
+    fn usage_keys(&self) -> impl Iterator<Item = RecordKey> + '_ {
+        let fleets = self.required_declarations.keys().cloned();
+        let endpoints = self.input_usage.keys().cloned();
+        let endpoints = endpoints.map(|(fleet, endpoint)| RecordKey::InputUsage(fleet, endpoint));
+        fleets.map(RecordKey::RequiredDeclarations).chain(endpoints)
     }
 
     fn group_keys(&self) -> impl Iterator<Item = RecordKey> + '_ {

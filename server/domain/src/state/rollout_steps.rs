@@ -70,8 +70,10 @@ impl ApplyTransaction<'_> {
             }
             RolloutStep::Observe(reason, comparison) => {
                 store_comparison(it, Some(comparison));
-                self.observe(it, reason.as_ref());
+                self.set_reason(it, reason.as_ref());
+                it.since_ms = self.now;
             }
+            RolloutStep::Hold(reason) => self.set_reason(it, reason.as_ref()),
             RolloutStep::Fail(reason, comparison) => {
                 if comparison.is_some() {
                     store_comparison(it, comparison.as_ref());
@@ -155,7 +157,7 @@ impl ApplyTransaction<'_> {
         self.emit_rollout_event(rollout, EventKind::RolloutCompleted, text);
     }
 
-    fn observe(&mut self, rollout: &mut Rollout, reason: Option<&RolloutReason>) {
+    fn set_reason(&mut self, rollout: &mut Rollout, reason: Option<&RolloutReason>) {
         let subject = rollout.subject();
         let event = match (&rollout.reason, reason, rollout.is_watched()) {
             (None, Some(reason), false) => Some((
@@ -165,6 +167,10 @@ impl ApplyTransaction<'_> {
             (Some(RolloutReason::CheckUnreachable { name, .. }), None, false) => Some((
                 EventKind::RolloutResumed,
                 format!("check {name} responds again, and the rollout of {subject} goes on"),
+            )),
+            (Some(RolloutReason::Incident { id }), None, false) => Some((
+                EventKind::RolloutResumed,
+                format!("incident {id} is over, and the rollout of {subject} goes on"),
             )),
             (Some(_), None, false) => Some((
                 EventKind::RolloutResumed,
@@ -180,7 +186,6 @@ impl ApplyTransaction<'_> {
             self.emit_rollout_event(rollout, kind, text);
         }
         rollout.reason = reason.cloned();
-        rollout.since_ms = self.now;
     }
 
     pub(super) fn fail_rollout(

@@ -1,5 +1,6 @@
 //! Describes commands for the audit trail: the subject before and after the command, in one line each and without secrets.
 
+use super::fleet_rules::describe_declarations;
 use super::{ClusterState, enforcement::describe_enforcement};
 use crate::{
     Command, CommandOutput, FleetName, JoinRole, LicenseClaims, ManagerChange, Millis, NewToken,
@@ -295,6 +296,11 @@ fn summarize_rollout_command(state: &ClusterState, command: &Command) -> AuditSu
         } => fleet_summary("set-enforcement", fleet)
             .with_before(Some(describe_enforcement(state.enforcement(fleet)).into()))
             .with_after(describe_enforcement(*enforcement)),
+        Command::RequireDeclarations {
+            fleet, is_required, ..
+        } => {
+            fleet_summary("set-declarations", fleet).with_after(describe_declarations(*is_required))
+        }
         Command::SetFreeze { fleet, reason, .. } => match reason {
             Some(reason) => fleet_summary("freeze-fleet", fleet).with_after(reason),
             None => fleet_summary("unfreeze-fleet", fleet),

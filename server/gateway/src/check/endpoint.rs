@@ -75,6 +75,7 @@ pub fn read(
             }
         }
     }
+    check_query_names(linter, object);
     websocket::adapt_endpoint(linter, object, &mut endpoint);
     access_checks::forward_identity_headers(&mut endpoint);
     read_backends(linter, object, inherited, &mut endpoint);
@@ -106,6 +107,24 @@ fn check_signer(linter: &mut ConfigLinter, object: &ConfigObject<'_>) {
         if let Some((pointer, _)) = response_filters::namespace(object, name) {
             let message = format!("KrakenD skips {name:?} in an endpoint with \"auth/signer\"");
             linter.needs_embedded("ignored-key", pointer, message.into());
+        }
+    }
+}
+
+fn check_query_names(linter: &mut ConfigLinter, object: &ConfigObject<'_>) {
+    for entry in object.strings("input_query_strings") {
+        if let Some(name) = entry
+            .strip_prefix('{')
+            .and_then(|rest| rest.strip_suffix('}'))
+        {
+            let message = format!(
+                "{entry:?} does not forward the parameter {name:?}; write its name without braces"
+            );
+            linter.warn(
+                "unsupported-value",
+                object.pointer_to("input_query_strings"),
+                message,
+            );
         }
     }
 }
@@ -270,6 +289,17 @@ fn read_backends(
             let message = "a no-op backend in an endpoint that is not no-op always answers {}; \
                            set the endpoint's output_encoding to no-op, or the backend's encoding to json";
             linter.warn_at_value("no-op-mismatch", inner.nearest_pointer("encoding"), message);
+        }
+        let needs_text = endpoint.output_encoding == OutputEncoding::String && items.len() == 1;
+        let may_add_content = !backend.mapping.is_empty() || inner.object("extra_config").is_some();
+        if needs_text && backend.encoding == BackendEncoding::Json && !may_add_content {
+            let message = "the string output sends only the field \"content\", so a JSON response becomes empty; \
+                           set the backend's encoding to string, or the endpoint's output_encoding to json";
+            linter.warn(
+                "unsupported-value",
+                object.nearest_pointer("output_encoding"),
+                message.to_owned(),
+            );
         }
         endpoint.backends.push(backend);
     }

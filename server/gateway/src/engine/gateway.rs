@@ -25,6 +25,7 @@ use crate::features::{
     self, BuildContext, FormattedAccessLog, GatewayLog, RetainedLayerStates, ServiceAuthentication,
     ServiceTelemetry,
 };
+use crate::monitoring::inputs::{CorsSampler, InputSampler};
 use crate::monitoring::samples::BackendErrorSource;
 use crate::monitoring::statistics::{GatewayStatistics, RequestRecorder};
 use crate::protocol::header_values;
@@ -46,6 +47,7 @@ pub struct Gateway {
     /// The entry point for requests: the router, wrapped in the layers that run before routing.
     entry: NextResponder,
     access_log: Option<Arc<FormattedAccessLog>>,
+    cors_inputs: Option<CorsSampler>,
 }
 
 impl Gateway {
@@ -114,6 +116,7 @@ impl Gateway {
                 ),
                 series: (!endpoint.is_catch_all())
                     .then(|| statistics.endpoint(&endpoint.endpoint, &endpoint.method)),
+                inputs: Some(InputSampler::new(endpoint)),
                 admission: Some(
                     engine
                         .admission
@@ -129,6 +132,7 @@ impl Gateway {
                     handler: RouteHandler::Builtin(builtin.handler),
                     series: Some(statistics.endpoint(&builtin.path, builtin.method)),
                     admission: None,
+                    inputs: None,
                 })
             });
         let router = &config.router;
@@ -169,6 +173,7 @@ impl Gateway {
         let entry = gzip::wrap(config.router.gzip, entry);
         Ok(Gateway {
             access_log: FormattedAccessLog::for_service(&context),
+            cors_inputs: CorsSampler::new(&config),
             client,
             states: states.finish(),
             balancers: balancers.into_inner(),
@@ -200,6 +205,9 @@ impl Gateway {
             .router
             .client_ip
             .resolve(&request.parts.headers, peer);
+        if let Some(cors_inputs) = &self.cors_inputs {
+            cors_inputs.sample(&self.statistics, &request.parts, request.client_ip);
+        }
         let trace = self.statistics.sampler().begin_observed_trace(
             &request.parts,
             request.client_ip,

@@ -1,5 +1,6 @@
 //! The endpoints of a document that a real KrakenD serves, for the proxy in front of it.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -8,6 +9,7 @@ use krakend_routing::Router;
 use crate::check::read_leniently;
 use crate::config::{OutputEncoding, route_table};
 use crate::features::proxy::ProxyOptions;
+use crate::monitoring::inputs::{CorsSampler, InputSampler};
 use crate::monitoring::samples::RequestTrace;
 use crate::monitoring::statistics::{EndpointSeries, GatewayStatistics, RequestRecorder};
 use crate::upstream::admission::{Admission, EndpointAdmission};
@@ -20,6 +22,7 @@ pub struct ProxiedRoutes {
     /// By the router's index.
     endpoints: Vec<ProxiedEndpoint>,
     statistics: Arc<GatewayStatistics>,
+    cors_inputs: Option<CorsSampler>,
 }
 
 #[derive(Debug)]
@@ -32,6 +35,7 @@ pub struct ProxiedEndpoint {
     pub admission: EndpointAdmission,
     /// `None` for the catch-all, which has a series for each method.
     series: Option<Arc<EndpointSeries>>,
+    inputs: InputSampler,
 }
 
 impl ProxiedRoutes {
@@ -51,6 +55,7 @@ impl ProxiedRoutes {
             admission: admission
                 .for_endpoint(endpoint, ProxyOptions::for_endpoint(endpoint).is_sequential)
                 .in_front_of_krakend(),
+            inputs: InputSampler::new(endpoint),
             series: (!endpoint.is_catch_all())
                 .then(|| statistics.endpoint(&endpoint.endpoint, &endpoint.method)),
         });
@@ -59,6 +64,7 @@ impl ProxiedRoutes {
             write_timeout: config.write_timeout,
             endpoints: endpoints.collect(),
             statistics: statistics.clone(),
+            cors_inputs: CorsSampler::new(&config),
         })
     }
 
@@ -72,6 +78,7 @@ impl ProxiedRoutes {
         &self,
         endpoint: Option<&ProxiedEndpoint>,
         head: &http::request::Parts,
+        client: IpAddr,
         trace: Option<Arc<RequestTrace>>,
     ) -> RequestRecorder {
         let series = match endpoint.and_then(|endpoint| endpoint.series.clone()) {
@@ -85,6 +92,13 @@ impl ProxiedRoutes {
         };
         let mut recorder = RequestRecorder::new(series, Instant::now(), trace);
         recorder.set_timeout(self.write_timeout);
+        if let Some(endpoint) = endpoint {
+            let sampler = self.statistics.sampler();
+            recorder.set_inputs(endpoint.inputs.sample(sampler, head, client));
+        }
+        if let Some(cors_inputs) = &self.cors_inputs {
+            cors_inputs.sample(&self.statistics, head, client);
+        }
         recorder
     }
 }

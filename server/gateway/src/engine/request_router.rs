@@ -19,6 +19,7 @@ use crate::config::{BuiltinHandler, CATCH_ALL, ServiceConfig};
 use crate::exchange::encoding::render;
 use crate::exchange::headers::{self, VersionHeaders};
 use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder, RouteDestination};
+use crate::monitoring::inputs::InputSampler;
 use crate::monitoring::statistics::{EndpointSeries, GatewayStatistics, RequestRecorder};
 use crate::protocol::canonical_path::AmbiguousPathError;
 use crate::protocol::upgrade::OnUpgrade;
@@ -52,6 +53,7 @@ pub struct Route {
     pub series: Option<Arc<EndpointSeries>>,
     /// `None` for a built-in route.
     pub admission: Option<EndpointAdmission>,
+    pub inputs: Option<InputSampler>,
 }
 
 pub enum RouteHandler {
@@ -112,6 +114,10 @@ impl RequestRouter {
         };
         let mut recorder = RequestRecorder::new(series, started, request.trace.clone());
         recorder.set_timeout(self.config.write_timeout);
+        if let Some(inputs) = &route.inputs {
+            let sampler = self.statistics.sampler();
+            recorder.set_inputs(inputs.sample(sampler, &request.parts, request.client_ip));
+        }
         let checked = params
             .iter()
             .filter(|_| self.config.router.checks_parameters);

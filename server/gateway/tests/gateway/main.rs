@@ -22,6 +22,7 @@ mod forward_auth;
 mod header_bytes;
 mod http2_heads;
 mod https;
+mod input_names;
 mod key_servers;
 mod limits;
 mod log_capture;

@@ -117,6 +117,11 @@ fn rollout_alarm(state: &ClusterState, rollout: &Rollout, now: Millis) -> Option
             format!("is paused on {progress}"),
             format!("It goes on when the backend recovers, or with `{resume}`"),
         ),
+        (_, RolloutReason::Incident { .. }) => (
+            AlarmKind::RolloutPaused,
+            format!("is paused on {progress}"),
+            format!("It goes on when the incident ends, or with `{resume}`; {abort_hint}"),
+        ),
         (_, RolloutReason::CheckUnreachable { .. }) => (
             AlarmKind::RolloutPaused,
             format!("is paused on {progress}"),

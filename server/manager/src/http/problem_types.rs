@@ -22,7 +22,7 @@ const PROBLEM_TYPES: &[(u16, &str)] = &[
     (405, "method-not-allowed"),
     (
         409,
-        "already-newest ambiguous-name api-key-exists catching-up clock-held clock-not-held drops-changes failed-content feature-level fleet-in-use frozen \
+        "already-newest ambiguous-name api-key-exists catching-up clock-held clock-not-held drops-changes undeclared-loss failed-content feature-level fleet-in-use frozen \
          gossip-key-awaited gossip-key-in-use last-admin-token last-voter no-krakend no-newer-secret no-such-file no-successor \
          node-refuses node-silent not-judged-yet not-restarted not-supported quorum-at-risk refused rejected removed-manager rollout-state \
          secret-not-held silent-manager stale-commit stale-parent stale-resource still-there team-state token-text-gone too-many wiped-manager",

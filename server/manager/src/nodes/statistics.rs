@@ -4,10 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use krakend_domain::{
     BUDGET_LEVEL, Command, CommandOutput, CompactSample, LiveSample, NodeId, ReportedSample,
-    SampleStreamId,
+    SampleStreamId, USAGE_LEVEL,
 };
 use krakend_proto::{
-    StatisticsAssembler, decode_served_sample, node as wire,
+    StatisticsAssembler, decode_inputs, decode_served_sample, node as wire,
     node::manager_message::Message as OutgoingMessage, uuid_from,
 };
 use krakend_raft::ProposeError;
@@ -88,6 +88,7 @@ async fn commit(
 ) -> Result<OutgoingMessage, Status> {
     loop {
         if let Some(through_seq) = record(&context, node_id, &batch).await? {
+            record_inputs(&context, node_id, &batch).await;
             let acknowledged = wire::StatisticsAcknowledged {
                 stream: batch.stream,
                 through_seq,
@@ -95,6 +96,22 @@ async fn commit(
             return Ok(OutgoingMessage::StatisticsAcknowledged(acknowledged));
         }
         tokio::time::sleep(READ_ONLY_RETRY_INTERVAL).await;
+    }
+}
+
+/// A failure loses only counts that the node's next reports replace.
+async fn record_inputs(
+    context: &NodeServiceContext,
+    node_id: NodeId,
+    batch: &wire::StatisticsBatch,
+) {
+    let level = context.group.inspect(|state| state.meta().feature_level);
+    let reports = decode_inputs(&batch.inputs);
+    if level < USAGE_LEVEL || reports.is_empty() {
+        return;
+    }
+    if let Err(error) = propose(&context.group, Command::RecordInputs { node_id, reports }).await {
+        tracing::debug!("a node's counts of names are not recorded: {error}");
     }
 }
 

@@ -13,7 +13,7 @@ use krakend_proto::node::manager_message::Message as Inbound;
 use krakend_proto::node::node_message::Message as Outbound;
 use krakend_proto::node::question::Question as OperationRequest;
 use krakend_proto::node::{self as wire, NodeMessage};
-use krakend_proto::{time_until_upload, uuid_from};
+use krakend_proto::{encode_inputs, time_until_upload, uuid_from};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -250,6 +250,7 @@ impl ManagerSession<'_> {
     fn handle_welcome(&mut self, welcome: &wire::Welcome, state: &mut SessionState) {
         (state.term, state.confirmed_access) = (Some(welcome.term), None);
         state.accepts_statistics_parts = welcome.accepts_statistics_parts;
+        self.node.spool.inputs.lock().begin_session();
         self.node.store.clear_copied_flag();
         self.selector.update_managers(&welcome.managers);
         self.selector.on_welcome(self.address, &welcome.leader);
@@ -366,7 +367,9 @@ impl ManagerSession<'_> {
             return Ok(());
         };
         state.in_flight = Some((batch.stream, batch.through_seq));
+        let inputs = self.node.spool.inputs.lock().take_due(Instant::now());
         let batch = wire::StatisticsBatch {
+            inputs: encode_inputs(&inputs).into(),
             stream: batch.stream.as_bytes().to_vec().into(),
             samples: batch.samples.into_iter().map(Into::into).collect(),
         };

@@ -1,7 +1,10 @@
 //! Converts a snapshot of the gateway's statistics into the sample format of the managers.
 
-use krakend_domain::{BackendSample, EndpointSample, StatisticsSample};
+use krakend_domain::{
+    BackendSample, CountedEndpoint, EndpointSample, InputReport, StatisticsSample,
+};
 use krakend_gateway::{EndpointStatistics, StatisticsSnapshot};
+use krakend_usage::{CORS_METHOD, CORS_PATH, InputCounts, MediaType};
 
 /// Moves an interval's counters into a sample.
 pub fn fill(sample: &mut StatisticsSample, snapshot: StatisticsSnapshot) {
@@ -26,6 +29,30 @@ pub fn fill(sample: &mut StatisticsSample, snapshot: StatisticsSnapshot) {
         .collect();
 }
 
+/// Moves the counts of names out of a snapshot.
+pub fn take_inputs(snapshot: &mut StatisticsSnapshot) -> Vec<InputReport> {
+    let mut reports = Vec::new();
+    let mut take = |method: &str, path: &str, counts: &mut InputCounts| {
+        if counts.requests == 0 {
+            return;
+        }
+        let mut counts = std::mem::take(counts);
+        counts
+            .names
+            .retain(|name, _| redact(&name.text) == name.text);
+        let endpoint = CountedEndpoint {
+            method: method.into(),
+            path: redact(path),
+        };
+        reports.push(InputReport { endpoint, counts });
+    };
+    take(CORS_METHOD, CORS_PATH, &mut snapshot.cors_inputs);
+    for endpoint in &mut snapshot.endpoints {
+        take(&endpoint.method, &endpoint.endpoint, &mut endpoint.inputs);
+    }
+    reports
+}
+
 /// Redacts an endpoint or backend name, which may contain one of this node's secrets.
 fn redact(name: &str) -> String {
     krakend_log::redact(name).into_owned()
@@ -40,8 +67,14 @@ fn status_counts(endpoint: &EndpointStatistics) -> Vec<(u16, u64)> {
             EndpointSample::BACKEND_4XX_AS_500,
             endpoint.masked.by_backend,
         ),
+        (EndpointSample::EMPTY, endpoint.empty),
     ];
+    let media_types = MediaType::ALL.map(EndpointSample::media_type_code);
+    let media_types = media_types.into_iter().zip(endpoint.media_types);
     let statuses = endpoint.status.iter().map(|(code, count)| (*code, *count));
-    let pseudo_codes = pseudo_codes.into_iter().filter(|it| it.1 > 0);
+    let pseudo_codes = pseudo_codes
+        .into_iter()
+        .chain(media_types)
+        .filter(|(_, count)| *count > 0);
     statuses.chain(pseudo_codes).collect()
 }

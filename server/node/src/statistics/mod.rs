@@ -1,8 +1,9 @@
 //! Turns the gateway's counters into samples, and spools them until a manager has committed them.
 
 mod boundary;
-mod convert;
+pub mod convert;
 mod crashes;
+mod input_reporter;
 mod sampler;
 mod size_limit;
 mod spool;

@@ -14,6 +14,9 @@ use crate::clock;
 use crate::runtime::GatewayRuntime;
 use crate::runtime::process::read_usage;
 
+/// Each endpoint samples the names of one request in this time.
+const INPUT_ROUND: Duration = Duration::from_secs(1);
+
 /// Turns the gateway's counters into samples. Empty samples are produced too, because they prove that there was no traffic.
 pub struct StatisticsSampler {
     runtime: Arc<dyn GatewayRuntime>,
@@ -79,6 +82,17 @@ impl StatisticsSampler {
     /// Takes a sample at every period boundary, until the future is dropped.
     pub async fn run(&self) {
         self.state.lock().await.crashes.begin_run();
+        tokio::join!(self.sample_periodically(), self.begin_input_rounds());
+    }
+
+    async fn begin_input_rounds(&self) {
+        loop {
+            self.runtime.sampler().begin_input_round();
+            tokio::time::sleep(INPUT_ROUND).await;
+        }
+    }
+
+    async fn sample_periodically(&self) {
         loop {
             let boundary = next_boundary(clock::wall_ms(), self.period_ms);
             // Sleep for at most one period at a time, because the wall clock may be set meanwhile.
@@ -106,7 +120,7 @@ impl StatisticsSampler {
         let mut state = self.state.lock().await;
         let stable_at_start =
             std::mem::replace(&mut state.stable, self.applier.stable_generation());
-        let snapshot = self.runtime.take_statistics().await;
+        let mut snapshot = self.runtime.take_statistics().await;
         let stable_throughout =
             stable_at_start.filter(|_| stable_at_start == self.applier.stable_generation());
         let generation = stable_throughout.map_or(0, |stable| stable.generation);
@@ -127,6 +141,7 @@ impl StatisticsSampler {
             cpu_ms: current.cpu_ms.saturating_sub(state.usage.cpu_ms),
             restarts: restarts.saturating_add(state.crashes.take()),
         };
+        let inputs = convert::take_inputs(&mut snapshot);
         convert::fill(&mut sample, snapshot);
         state.seq += 1;
         state.usage = current;
@@ -135,6 +150,7 @@ impl StatisticsSampler {
         if !(self.should_spool)() {
             return;
         }
+        self.spool.inputs.lock().add(inputs);
         let summed = size_limit::fit(&mut sample);
         if summed > 0 {
             tracing::debug!(

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use uuid::Uuid;
 
+use super::input_reporter::InputReporter;
 use crate::disk::{self, DiskError, DiskMutex};
 
 /// Beyond this many samples the oldest are dropped. At 10 s each, this covers more than a day without a manager.
@@ -57,6 +58,8 @@ pub struct SampleSpool {
     /// The number of spooled samples. Like `bytes`, it can be read without blocking on the disk.
     pending: watch::Sender<usize>,
     bytes: AtomicU64,
+    /// These counts accompany the samples, and are not written to disk.
+    pub(crate) inputs: Mutex<InputReporter>,
 }
 
 impl SampleSpool {
@@ -75,6 +78,7 @@ impl SampleSpool {
             unwritten: Mutex::default(),
             pending: watch::Sender::new(0),
             bytes: AtomicU64::new(0),
+            inputs: Mutex::default(),
         }
     }
 

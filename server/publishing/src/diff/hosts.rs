@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use krakend_bundle::has_reference;
 use krakend_document::backends;
 use krakend_gateway::{host_label, sanitize_host};
 use serde_json::Value;
@@ -23,7 +24,10 @@ pub(super) fn host_sets(endpoint: &Value, root: &Value) -> Vec<HostSet> {
 }
 
 fn label(host: &str) -> String {
-    host_label(&sanitize_host(host).unwrap_or_else(|| host.to_owned()))
+    match sanitize_host(host) {
+        Some(sanitized) if !has_reference(host) && !host.contains('@') => host_label(&sanitized),
+        _ => host_label(host),
+    }
 }
 
 /// The lists of hosts that a document's backends use.
@@ -34,6 +38,10 @@ impl KnownHostSets {
         let endpoints = document.endpoints.values();
         let sets = endpoints.flat_map(|endpoint| host_sets(endpoint, &document.root));
         Self(sets.collect())
+    }
+
+    pub fn contains(&self, host: &str) -> bool {
+        self.0.iter().any(|hosts| hosts.contains(host))
     }
 
     /// The hosts in `after` that are not in `before`. A list that is in use already adds none: its author named a service, and

@@ -2,12 +2,14 @@
 
 mod backend_pairs;
 mod bundle;
+mod consequences;
 mod declarable;
 mod digests;
 mod endpoints;
 mod files;
 mod hosts;
 mod impact;
+mod inputs;
 mod normalized;
 mod protections;
 mod redaction;
@@ -21,6 +23,7 @@ use krakend_api::{ChangeKind, ConfigurationChange};
 use krakend_gateway::coerce_like_krakend;
 use serde_json::Value;
 
+pub use consequences::{Consequence, ConsequenceKind, FleetUsage, consequences};
 pub use declarable::declarable;
 pub use digests::{DocumentDigests, DocumentPart};
 pub use files::{file_diffs, list_lines};

@@ -3,7 +3,9 @@
 
 use krakend_api::EndpointProtection;
 use krakend_document::matcher::{MatchMode, RouteTransfers, pair_endpoints};
-use krakend_document::{NamespaceEffect, ProtectionChanges, endpoint_key, namespaces_of};
+use krakend_document::{
+    EndpointKey, NamespaceEffect, ProtectionChanges, endpoint_key, namespaces_of,
+};
 use serde_json::Value;
 
 use super::normalized::NormalizedDocument;
@@ -23,25 +25,43 @@ pub(super) fn protection_of(endpoint: &Value) -> EndpointProtection {
     protection
 }
 
+/// The endpoints of two versions that are compared with each other.
+pub(super) struct ComparedEndpoints {
+    /// The old key and the new one.
+    pub pairs: Vec<(EndpointKey, EndpointKey)>,
+    /// False if too many routes overlap to compare them all.
+    pub is_complete: bool,
+}
+
+impl ComparedEndpoints {
+    pub fn of(old: &NormalizedDocument, new: &NormalizedDocument) -> Self {
+        let before = Vec::from_iter(old.endpoints.values());
+        let after = Vec::from_iter(new.endpoints.values());
+        let mut pairs = Vec::new();
+        for pair in pair_endpoints(&before, &after, MatchMode::Version) {
+            pairs.push((endpoint_key(pair.old), endpoint_key(pair.new)));
+        }
+        let transfers = RouteTransfers::between(&old.endpoints, &new.endpoints);
+        for transfer in &transfers.all {
+            pairs.push((transfer.from.clone(), transfer.to.clone()));
+        }
+        pairs.sort_unstable();
+        pairs.dedup();
+        Self {
+            pairs,
+            is_complete: transfers.is_complete,
+        }
+    }
+}
+
 pub fn protection_changes(old: &NormalizedDocument, new: &NormalizedDocument) -> ProtectionChanges {
     let mut changes = ProtectionChanges::default();
     changes.add("the service", &old.root, &new.root);
-    let before = Vec::from_iter(old.endpoints.values());
-    let after = Vec::from_iter(new.endpoints.values());
-    let mut pairs = Vec::new();
-    for pair in pair_endpoints(&before, &after, MatchMode::Version) {
-        pairs.push((endpoint_key(pair.old), endpoint_key(pair.new)));
-    }
-    let transfers = RouteTransfers::between(&old.endpoints, &new.endpoints);
-    if !transfers.is_complete {
+    let ComparedEndpoints { pairs, is_complete } = ComparedEndpoints::of(old, new);
+    if !is_complete {
         let unknown = "those of routes that overlap in part, which are too many to compare";
         changes.changed.push(unknown.into());
     }
-    for transfer in transfers.all {
-        pairs.push((transfer.from.clone(), transfer.to.clone()));
-    }
-    pairs.sort_unstable();
-    pairs.dedup();
     for (from @ (old_path, old_method), to @ (path, method)) in &pairs {
         let mut location = format!("endpoint {method} {path}");
         if from != to {

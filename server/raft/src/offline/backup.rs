@@ -56,7 +56,7 @@ impl BackupSource {
     ) -> std::io::Result<(W, WrittenBackup)> {
         let meta = serde_json::to_vec(meta).map_err(std::io::Error::other)?;
         let mut writer = BackupWriter::begin(out, &meta)?;
-        for (key, value) in self.current.state.records() {
+        for (key, value) in self.current.state.for_backup().records() {
             writer.push(&key, &value)?;
         }
         writer.finish()
@@ -167,7 +167,10 @@ fn kind_label(key: &RecordKey) -> &'static str {
             "bounds of tokens"
         }
         RecordKey::SignInProvider(_) | RecordKey::SignInRule(_) => "sign-in",
-        RecordKey::Enforcement(_) | RecordKey::RolloutReview(..) => "enforced policies",
+        RecordKey::InputUsage(..) => "names in use",
+        RecordKey::RequiredDeclarations(_)
+        | RecordKey::Enforcement(_)
+        | RecordKey::RolloutReview(..) => "enforced policies",
         RecordKey::Team(..) | RecordKey::TeamQueue(_) | RecordKey::VersionTeams(..) => "teams",
         RecordKey::TeamChange(..)
         | RecordKey::PlatformChange(..)

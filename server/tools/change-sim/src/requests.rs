@@ -121,7 +121,8 @@ pub fn publish(group: &mut Group, publication: Publication) -> Response {
 pub fn check(group: &mut Group, publication: Publication) -> bool {
     let draft = draft(group.state(), publication);
     let caller = Caller::new(group, Some(publication.actor), publication.overrides());
-    complete(publishing::check(&caller, &draft)).is_ok_and(|prediction| prediction.decision.is_ok())
+    complete(publishing::check(&caller, &draft, false))
+        .is_ok_and(|prediction| prediction.decision.is_ok())
 }
 
 pub fn undo(group: &mut Group, actor: Actor, slot: Slot, named: Option<ChangeId>) -> Response {

@@ -5,66 +5,68 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use krakend_domain::{
-    ChangeImpact, ClusterState, Command, Digest, EndpointImpact, FEATURE_LEVEL, FleetName,
-    LicenseClaims, LicenseRecord, LiveSample, LiveSeries, LogEntry, Millis, NodeId, NodeProfile,
-    NodeRegistration, NodeState, Observations, ReportedSample, Rollout, RolloutJudgement,
-    RolloutOptions, RolloutWindowStatistics, SampleStreamId, StatisticsSample, TokenRecord,
-    TokenRole, TrafficHistory, VersionPublication, next_step,
+    ChangeImpact, ClusterState, Command, CommandError, CommandOutput, Digest, FEATURE_LEVEL,
+    FleetName, GatewayKind, LicenseClaims, LicenseRecord, LiveSample, LiveSeries, LogEntry, Millis,
+    NodeId, NodeProfile, NodeRegistration, NodeState, Observations, ReportedSample, Rollout,
+    RolloutJudgement, RolloutOptions, RolloutPolicy, RolloutWindowStatistics, SampleStreamId,
+    StatisticsSample, TokenRecord, TokenRole, TrafficHistory, VersionPublication, next_step,
 };
 use uuid::Uuid;
-
-use crate::random::SeededRng;
-use crate::scenario::{FaultKind, RolloutScenario};
 
 const START_MS: Millis = 1_800_000_000_000;
 
 /// One fleet in a group of one manager.
-pub struct SimulatedCluster<'s> {
-    scenario: &'s RolloutScenario,
+pub struct SimulatedCluster {
+    gateway: GatewayKind,
     pub state: ClusterState,
     pub now: Millis,
     fleet: FleetName,
     index: u64,
     live: LiveSeries,
-    impact: ChangeImpact,
+    /// The impact of the version that rolls out.
+    pub impact: ChangeImpact,
     history: TrafficHistory,
     evidence: Option<RolloutWindowStatistics>,
     judgement: Option<RolloutJudgement>,
 }
 
-impl<'s> SimulatedCluster<'s> {
-    /// Creates a cluster with the scenario's policy, a first version and no nodes.
-    pub fn new(scenario: &'s RolloutScenario) -> Self {
+impl SimulatedCluster {
+    /// Creates a cluster without a version or nodes.
+    pub fn new(gateway: GatewayKind, policy: RolloutPolicy) -> Self {
         let mut cluster = Self {
-            scenario,
+            gateway,
             state: ClusterState::default(),
             now: START_MS,
             fleet: FleetName::default_fleet(),
             index: 0,
             live: LiveSeries::new(START_MS, u64::MAX),
-            impact: impact(scenario),
+            impact: ChangeImpact::default(),
             history: TrafficHistory::default(),
             evidence: None,
             judgement: None,
         };
         bootstrap().into_iter().for_each(|it| cluster.apply(it));
-        cluster.publish(1);
         cluster.apply(Command::SetPolicy {
             fleet: cluster.fleet.clone(),
-            policy: Some(scenario.policy.clone()),
+            policy: Some(policy),
             by: "admin".into(),
         });
         cluster
     }
 
-    fn apply(&mut self, command: Command) {
+    #[track_caller]
+    pub fn apply(&mut self, command: Command) {
+        let result = self.try_apply(command);
+        assert!(result.is_ok(), "{result:?}");
+    }
+
+    pub fn try_apply(&mut self, command: Command) -> Result<CommandOutput, CommandError> {
         self.index += 1;
         let entry = LogEntry {
             time_ms: self.now,
             command,
         };
-        let result = self.state.apply(self.index, &entry).result;
-        assert!(result.is_ok(), "seed {}: {result:?}", self.scenario.seed);
+        self.state.apply(self.index, &entry).result
     }
 
     pub fn publish(&mut self, content: u8) {
@@ -88,7 +90,7 @@ impl<'s> SimulatedCluster<'s> {
         self.state.latest_rollout(&self.fleet)
     }
 
-    pub fn register(&mut self, node_id: NodeId, zone: usize, ephemeral: bool) {
+    pub fn register(&mut self, node_id: NodeId, zone: Option<usize>, ephemeral: bool) {
         self.apply(Command::RegisterNodeWith {
             registration: NodeRegistration {
                 node_id,
@@ -97,7 +99,7 @@ impl<'s> SimulatedCluster<'s> {
                 name: format!("gw-{:05}", node_id.0.as_u128()),
                 gateway_address: String::new(),
                 gossip_address: String::new(),
-                gateway: self.scenario.gateway,
+                gateway: self.gateway,
                 gateway_version: String::new(),
                 version: String::new(),
                 lease_until_ms: 2 * START_MS,
@@ -107,7 +109,7 @@ impl<'s> SimulatedCluster<'s> {
                 ..NodeProfile::default()
             },
         });
-        if self.scenario.has_zone_labels {
+        if let Some(zone) = zone {
             let labels = [("zone".to_owned(), format!("zone-{zone}"))].into();
             self.apply(Command::SetLabels { node_id, labels });
         }
@@ -214,28 +216,6 @@ impl<'s> SimulatedCluster<'s> {
         });
         true
     }
-}
-
-/// The impact that a manager would derive from the documents. Half of the harmless changes touch an endpoint's backends, half its validator.
-fn impact(scenario: &RolloutScenario) -> ChangeImpact {
-    let mut random = SeededRng::new(scenario.seed, 4);
-    let endpoints = scenario.endpoints.iter().enumerate();
-    let impacts = endpoints.map(|(index, endpoint)| {
-        let fault = (scenario.fault).filter(|it| it.endpoint.is_none_or(|it| it == index));
-        let loses_validator = fault.map(|it| it.kind == FaultKind::LostValidator);
-        let impact = EndpointImpact {
-            is_changed: endpoint.is_changed,
-            access_changed: endpoint.is_changed
-                && (random.chance(0.5) || loses_validator == Some(true)),
-            backends_changed: endpoint.is_changed
-                && (random.chance(0.5) || loses_validator == Some(false)),
-            has_cache: endpoint.cache.is_some(),
-            backends: vec![endpoint.path.clone()],
-            ..EndpointImpact::default()
-        };
-        ((endpoint.path.clone(), "GET".into()), impact)
-    });
-    ChangeImpact(impacts.collect())
 }
 
 /// The commands that form a group at the newest feature level, with a licence for any fleet.

@@ -2,13 +2,14 @@
 //! virtual time.
 
 mod cluster;
+mod documents;
 mod random;
 mod report;
 mod scenario;
 mod simulation;
 mod traffic;
 
-pub use cluster::bootstrap;
+pub use cluster::{SimulatedCluster, bootstrap};
 pub use random::SeededRng;
 pub use report::JudgeBenchReport;
 use scenario::RolloutScenario;

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::Serialize;
 
-use crate::scenario::RolloutScenario;
+use crate::scenario::{RolloutScenario, RouteChange};
 use crate::simulation::{RolloutEnding, ScenarioOutcome};
 
 /// The result of one run.
@@ -89,7 +89,13 @@ fn describe((scenario, outcome): &ScenarioRun) -> String {
         None => String::new(),
     };
     let (seed, nodes, ending) = (scenario.seed, scenario.nodes.len(), outcome.ending);
-    format!("seed {seed}, {version} on {nodes} nodes, {ending:?}{reason}")
+    let routes = scenario
+        .endpoints
+        .iter()
+        .map(|endpoint| endpoint.route_change);
+    let routes = routes.filter(|change| *change != RouteChange::None);
+    let routes = String::from_iter(routes.map(|change| format!(" ({change:?} route)")));
+    format!("seed {seed}, {version}{routes} on {nodes} nodes, {ending:?}{reason}")
 }
 
 impl fmt::Display for OutcomeRate {

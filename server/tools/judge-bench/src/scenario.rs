@@ -4,6 +4,8 @@ use krakend_domain::{BatchSizes, CanarySelector, GatewayKind, NodeCountOrPercent
 
 use crate::random::SeededRng;
 
+pub const SHADOWED_SHARE: f64 = 0.4;
+
 /// The fleet, traffic and disturbances of one simulated rollout.
 #[derive(Clone, Debug)]
 pub struct RolloutScenario {
@@ -51,6 +53,18 @@ pub struct EndpointModel {
     pub tail_shape: Option<f64>,
     pub cache: Option<CacheModel>,
     pub is_changed: bool,
+    pub route_change: RouteChange,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RouteChange {
+    None,
+    /// Only the switched nodes get its requests.
+    Added,
+    /// The switched nodes respond with 404.
+    Removed,
+    /// A narrower route takes over [`SHADOWED_SHARE`] of its requests, and has its changes and its fault.
+    Shadowed,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -122,13 +136,25 @@ impl FaultKind {
     }
 }
 
+impl VersionFault {
+    pub fn affects(&self, endpoint: usize) -> bool {
+        self.endpoint.is_none_or(|affected| affected == endpoint)
+    }
+}
+
+impl EndpointModel {
+    pub fn narrower_path(&self) -> String {
+        self.path.replace("{id}", "new")
+    }
+}
+
 impl RolloutScenario {
     pub fn draw(seed: u64, is_bad: bool) -> Self {
         let random = &mut SeededRng::new(seed, u8::from(is_bad));
         let zones = draw_zones(random);
         let nodes = draw_nodes(random, zones.len());
         let mut endpoints = draw_endpoints(random);
-        let fault = is_bad.then(|| draw_fault(random, &mut endpoints));
+        let mut fault = is_bad.then(|| draw_fault(random, &mut endpoints));
         // A root setting, such as the timeout, is inherited by all endpoints.
         let changes_root = random.chance(0.25) || fault.is_some_and(|it| it.endpoint.is_none());
         for endpoint in &mut endpoints {
@@ -138,6 +164,7 @@ impl RolloutScenario {
             let index = random.between(0, endpoints.len() - 1);
             endpoints[index].is_changed = true;
         }
+        draw_route_change(&mut SeededRng::new(seed, 5), &mut endpoints, &mut fault);
         Self {
             seed,
             gateway: if random.chance(0.4) {
@@ -203,7 +230,7 @@ fn draw_endpoints(random: &mut SeededRng) -> Vec<EndpointModel> {
     let weights: Vec<_> = (1..=count).map(|rank| (rank as f64).powf(-skew)).collect();
     let total: f64 = weights.iter().sum();
     let endpoint = |(index, weight): (usize, &f64)| EndpointModel {
-        path: format!("/endpoint-{index}"),
+        path: format!("/endpoint-{index}/{{id}}"),
         traffic_share: weight / total,
         error_share: random.log_uniform_or_zero(0.6, 0.000_2, 0.03),
         not_found_share: random.log_uniform_or_zero(0.3, 0.005, 0.2),
@@ -217,6 +244,7 @@ fn draw_endpoints(random: &mut SeededRng) -> Vec<EndpointModel> {
             fill_s: random.log_uniform(10.0, 300.0),
         }),
         is_changed: false,
+        route_change: RouteChange::None,
     };
     let mut endpoints: Vec<_> = weights.iter().enumerate().map(endpoint).collect();
     if count > 1 && random.chance(0.12) {
@@ -288,5 +316,45 @@ fn draw_fault(random: &mut SeededRng, endpoints: &mut [EndpointModel]) -> Versio
         },
         delay_s: random.log_uniform_or_zero(if is_lost_validator { 0.0 } else { 0.1 }, 5.0, 60.0)
             as u64,
+    }
+}
+
+/// A third of the versions also add, remove or shadow a route. In a bad one, that may be where the fault is.
+fn draw_route_change(
+    random: &mut SeededRng,
+    endpoints: &mut Vec<EndpointModel>,
+    fault: &mut Option<VersionFault>,
+) {
+    if !random.chance(1.0 / 3.0) {
+        return;
+    }
+    let faulty = fault.and_then(|fault| fault.endpoint);
+    let index = faulty.unwrap_or(random.between(0, endpoints.len() - 1));
+    let total_failure = |kind| VersionFault {
+        kind,
+        endpoint: Some(index),
+        share: 1.0,
+        delay_s: 0,
+    };
+    // An added endpoint that mostly fails is no harmless version.
+    let can_be_new = index > 0 && endpoints[index].error_share < 0.3;
+    match random.between(0, 2) {
+        0 => endpoints[index].route_change = RouteChange::Shadowed,
+        1 if can_be_new => {
+            endpoints[index].route_change = RouteChange::Added;
+            if faulty.is_some() {
+                *fault = Some(total_failure(FaultKind::ServerErrors));
+            }
+        }
+        _ if faulty.is_some() => {
+            endpoints[index].route_change = RouteChange::Removed;
+            *fault = Some(total_failure(FaultKind::ClientErrors));
+        }
+        _ => endpoints.push(EndpointModel {
+            path: "/unused/{id}".into(),
+            traffic_share: 0.0,
+            route_change: RouteChange::Removed,
+            ..endpoints[index].clone()
+        }),
     }
 }

@@ -4,6 +4,7 @@ use krakend_domain::{Millis, NodeId, Rollout, RolloutPhase, RolloutReason, Sampl
 use uuid::Uuid;
 
 use crate::cluster::SimulatedCluster;
+use crate::documents;
 use crate::random::SeededRng;
 use crate::scenario::{NodeMaintenance, RolloutScenario};
 use crate::traffic::{FaultDamage, SAMPLE_MS, SimulatedGateway, TrafficGenerator};
@@ -47,7 +48,7 @@ struct SimulatedNode {
 
 struct RolloutSimulation<'s> {
     scenario: &'s RolloutScenario,
-    cluster: SimulatedCluster<'s>,
+    cluster: SimulatedCluster,
     traffic: TrafficGenerator<'s>,
     random: SeededRng,
     nodes: Vec<SimulatedNode>,
@@ -61,9 +62,12 @@ struct RolloutSimulation<'s> {
 }
 
 pub fn simulate(scenario: &RolloutScenario) -> ScenarioOutcome {
+    let mut cluster = SimulatedCluster::new(scenario.gateway, scenario.policy.clone());
+    cluster.impact = documents::impact(scenario);
+    cluster.publish(1);
     let mut simulation = RolloutSimulation {
         scenario,
-        cluster: SimulatedCluster::new(scenario),
+        cluster,
         traffic: TrafficGenerator::new(scenario),
         random: SeededRng::new(scenario.seed, 3),
         nodes: Vec::new(),
@@ -95,7 +99,8 @@ impl RolloutSimulation<'_> {
         let fresh = Uuid::from_u128(self.last_id);
         let id = id.unwrap_or(NodeId(fresh));
         let is_pod = matches!(self.scenario.maintenance, NodeMaintenance::PodChurn { .. });
-        self.cluster.register(id, gateway.plan.zone, is_pod);
+        let zone = self.scenario.has_zone_labels.then_some(gateway.plan.zone);
+        self.cluster.register(id, zone, is_pod);
         let stream = SampleStreamId(fresh);
         SimulatedNode {
             id,

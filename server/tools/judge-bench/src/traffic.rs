@@ -7,7 +7,9 @@ use krakend_domain::{
 };
 
 use crate::random::SeededRng;
-use crate::scenario::{EndpointModel, FaultKind, NodePlan, RolloutScenario, VersionFault};
+use crate::scenario::{
+    EndpointModel, FaultKind, NodePlan, RolloutScenario, RouteChange, SHADOWED_SHARE, VersionFault,
+};
 
 pub const SAMPLE_MS: u64 = 10_000;
 const SAMPLE_S: f64 = 10.0;
@@ -139,8 +141,29 @@ impl<'s> TrafficGenerator<'s> {
         };
         let mut damage = FaultDamage::default();
         for (position, endpoint) in scenario.endpoints.iter().enumerate() {
-            let odds = self.odds(position, node, start_ms);
-            let expected = node.plan.rate * endpoint.traffic_share * SAMPLE_S;
+            let mut odds = self.odds(position, node, start_ms);
+            let mut expected = node.plan.rate * endpoint.traffic_share * SAMPLE_S;
+            match (endpoint.route_change, node.switched_ms) {
+                (RouteChange::Added, None) => continue,
+                (RouteChange::Removed, Some(_)) => {
+                    damage.add(endpoint, &odds, expected, 0.0);
+                    let responses = EndpointResponses::not_found(self.random.poisson(expected));
+                    responses.append_to(&mut sample, &endpoint.path);
+                    continue;
+                }
+                (RouteChange::Shadowed, Some(_)) => {
+                    let moved = expected * SHADOWED_SHARE;
+                    damage.add(endpoint, &odds, moved, 0.0);
+                    let mut responses = EndpointResponses::default();
+                    for _ in 0..self.random.poisson(moved) {
+                        responses.draw(&mut self.random, endpoint, &odds);
+                    }
+                    responses.append_to(&mut sample, &endpoint.narrower_path());
+                    expected -= moved;
+                    odds.fault.take_if(|fault| fault.endpoint.is_some());
+                }
+                _ => {}
+            }
             let has_sticky_client = position == 0 && index == self.sticky_node;
             let sticky = if has_sticky_client && node.plan.rate > 0.0 {
                 scenario.sticky_client_rate * SAMPLE_S
@@ -159,7 +182,7 @@ impl<'s> TrafficGenerator<'s> {
             for _ in 0..self.random.poisson(sticky) {
                 responses.draw(&mut self.random, endpoint, &sticky_odds);
             }
-            responses.append_to(&mut sample, endpoint);
+            responses.append_to(&mut sample, &endpoint.path);
         }
         (sample, damage)
     }
@@ -193,8 +216,7 @@ impl<'s> TrafficGenerator<'s> {
             extra_latency_ms: zone.extra_latency_ms,
             fault: scenario.fault.filter(|fault| {
                 let has_begun = |switched| start_ms >= switched + fault.delay_s * 1_000;
-                fault.endpoint.is_none_or(|it| it == position)
-                    && node.switched_ms.is_some_and(has_begun)
+                fault.affects(position) && node.switched_ms.is_some_and(has_begun)
             }),
         };
         for incident in [self.incident, node.blip].into_iter().flatten() {
@@ -285,6 +307,15 @@ struct EndpointResponses {
 }
 
 impl EndpointResponses {
+    fn not_found(count: u64) -> Self {
+        let mut responses = Self::default();
+        for _ in 0..count {
+            *responses.statuses.entry(404).or_default() += 1;
+            responses.latency.add(1.0);
+        }
+        responses
+    }
+
     fn draw(&mut self, random: &mut SeededRng, endpoint: &EndpointModel, odds: &ResponseOdds) {
         let fault = odds.fault.filter(|it| random.chance(it.share));
         let fault = fault.map(|it| it.kind);
@@ -329,16 +360,19 @@ impl EndpointResponses {
             _ => 200,
         };
         let is_partial = fault == Some(FaultKind::PartialResponses);
+        if is_partial && status == 200 {
+            *self.statuses.entry(EndpointSample::INCOMPLETE).or_default() += 1;
+        }
         self.calls += 1;
         self.failed_calls += u64::from(status == 500 || is_partial);
         (status, latency_ms)
     }
 
-    fn append_to(self, sample: &mut StatisticsSample, endpoint: &EndpointModel) {
+    fn append_to(self, sample: &mut StatisticsSample, path: &str) {
         if self.calls > 0 {
             sample.backends.push(BackendSample {
                 host: "http://backend".into(),
-                url_pattern: endpoint.path.clone(),
+                url_pattern: path.into(),
                 calls: self.calls,
                 errors: self.failed_calls,
                 timeouts: 0,
@@ -347,7 +381,7 @@ impl EndpointResponses {
         }
         if !self.statuses.is_empty() {
             sample.endpoints.push(EndpointSample {
-                endpoint: endpoint.path.clone(),
+                endpoint: path.into(),
                 method: "GET".into(),
                 status: self.statuses.into_iter().collect(),
                 latency: self.latency,

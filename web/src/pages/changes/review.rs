@@ -64,7 +64,7 @@ fn buttons(store: AppStore, review: ChangeReview, is_rejecting: RwSignal<bool>) 
             ),
             "It then follows the fleet\u{2019}s policy.".to_owned(),
         )];
-        consequences.extend(diff.iter().flat_map(draft_review::protection_lines));
+        consequences.extend(diff.iter().flat_map(draft_review::consequence_lines));
         let message = format!("Change {} is approved.", change.id);
         let prompt = ConfirmPrompt {
             title: format!("Approve change {}?", change.id),
@@ -161,7 +161,7 @@ fn content(review: &ChangeReview) -> AnyView {
             .then(|| view! { <p class="cell calm">"Its content is no longer stored."</p> })
             .into_any();
     };
-    let warnings = draft_review::protection_lines(diff).into_iter();
+    let warnings = draft_review::consequence_lines(diff).into_iter();
     let warnings = warnings.map(
         |(lead, rest)| view! { <p class="cell story notice"><strong>{lead}</strong> " " {rest}</p> },
     );

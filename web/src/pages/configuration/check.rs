@@ -61,8 +61,17 @@ impl DraftCheckResult {
                 it.first.message.clone() + &others.unwrap_or_default(),
             )
         };
-        let mut lines: Vec<_> = self.summaries.iter().take(MAX_LINES).map(line).collect();
-        if let Some(more @ 1..) = self.summaries.len().checked_sub(MAX_LINES) {
+        // The confirmation has these from the diff.
+        let consequences = [
+            "undeclared-loss",
+            "lost-protection",
+            "lost-input",
+            "new-host",
+        ];
+        let mut others = Vec::from_iter(&self.summaries);
+        others.retain(|summary| !consequences.contains(&summary.first.code.as_str()));
+        let mut lines: Vec<_> = others.iter().copied().take(MAX_LINES).map(line).collect();
+        if let Some(more @ 1..) = others.len().checked_sub(MAX_LINES) {
             lines.push((
                 format::count(more as u64, "more warning"),
                 "in the check\u{2019}s list.".to_owned(),

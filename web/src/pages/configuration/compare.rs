@@ -6,6 +6,7 @@ use crate::data::api;
 use crate::data::browser;
 use crate::data::resource;
 use crate::data::store::{AppStore, RemoteData};
+use crate::pure::draft_review;
 use crate::pure::{clock, format, removed_endpoints, route};
 use crate::ui::cell;
 use crate::ui::control::SegmentedControl;
@@ -151,7 +152,12 @@ fn body(
         view! { <div class="diff-heads"><p><code>{it.name.clone()}</code></p></div> <UnifiedDiff unified=it.unified.clone() /> }.into_any()
     };
     let files: Vec<_> = diff.files.iter().map(file).collect();
+    let consequences = draft_review::consequence_lines(diff).into_iter().map(
+        |(lead, rest)| view! { <p class="cell story notice"><strong>{lead}</strong> " " {rest}</p> },
+    );
+    let consequences = Vec::from_iter(consequences);
     view! {
+        {consequences}
         <ChangeList changes=diff.changes.clone() served />
         {files}
         {same.then(|| view! { <p class="cell calm">"No differences"</p> })}

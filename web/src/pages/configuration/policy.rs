@@ -20,6 +20,7 @@ struct PolicyForm {
     open: RwSignal<bool>,
     kind: RwSignal<String>,
     texts: RwSignal<Vec<String>>,
+    requires_declarations: RwSignal<bool>,
     /// Describes how a rollout would proceed under the saved policy.
     preview: RwSignal<String>,
     /// Describes how the saved policy is enforced.
@@ -39,6 +40,7 @@ pub fn dialog(store: AppStore) -> (AnyView, AnyView) {
         open: RwSignal::new(false),
         kind: RwSignal::default(),
         texts: RwSignal::default(),
+        requires_declarations: RwSignal::default(),
         preview: RwSignal::default(),
         enforcement: RwSignal::default(),
         reason: RwSignal::default(),
@@ -67,9 +69,11 @@ pub fn offer(store: AppStore) -> impl IntoView {
     let lacks_policy =
         Memo::new(move |_| store.with_fleet(|fleet| Some(!fleet.has_policy)) == Some(true));
     let adopt = move || {
-        let path = untrack(|| store.fleet_path("policy"));
-        let body = json!({ "recommended": true }).to_string();
-        let action = api::write_action(Method::PUT, path, Some(body), SAVED_MESSAGE.to_owned());
+        let action = save_action(
+            store,
+            Some(json!({ "recommended": true }).to_string()),
+            true,
+        );
         spawn_local(async move {
             match action().await {
                 Ok(text) => store.show_toast(text, false),
@@ -87,11 +91,42 @@ pub fn offer(store: AppStore) -> impl IntoView {
     }
 }
 
+/// Stores the policy, or removes it without a body, and then the rule for declarations if the group has one.
+fn save_action(store: AppStore, body: Option<String>, requires_declarations: bool) -> AsyncAction {
+    let path = untrack(|| store.fleet_path("policy"));
+    std::sync::Arc::new(move || {
+        let path = path.clone();
+        let body = body.clone();
+        Box::pin(async move {
+            let method = if body.is_some() {
+                Method::PUT
+            } else {
+                Method::DELETE
+            };
+            api::write(method, &path, body.as_deref(), &[]).await?;
+            let stored: Value = api::get(&path).await?;
+            if stored["declarations"]["required"] == !requires_declarations {
+                let rule = json!({ "required": requires_declarations }).to_string();
+                api::write(
+                    Method::PUT,
+                    &format!("{path}/declarations"),
+                    Some(&rule),
+                    &[],
+                )
+                .await?;
+            }
+            Ok(SAVED_MESSAGE.to_owned())
+        })
+    })
+}
+
 impl PolicyForm {
     fn show(self, response: &Value) {
         let (kind, texts) = policy::form_values(response);
         self.kind.set(kind.to_owned());
         self.texts.set(texts);
+        self.requires_declarations
+            .set(response["declarations"]["required"] == true);
         self.preview.set(match policy::preview(response) {
             Some((bold, rest)) => format!(
                 "As saved: {} {rest}",
@@ -121,16 +156,13 @@ impl PolicyForm {
 
     fn save(self, store: AppStore) {
         let kind = self.kind.get_untracked();
-        let (method, body) = match policy::request_body(&kind, &self.texts.get_untracked()) {
-            _ if kind == "none" => (Method::DELETE, None),
-            Ok(body) => (Method::PUT, Some(body)),
+        let body = match policy::request_body(&kind, &self.texts.get_untracked()) {
+            _ if kind == "none" => None,
+            Ok(body) => Some(body),
             Err(error) => return self.error.set(error.to_string()),
         };
-        let path = untrack(|| store.fleet_path("policy"));
-        self.send(
-            store,
-            &api::write_action(method, path, body, SAVED_MESSAGE.to_owned()),
-        );
+        let requires_declarations = self.requires_declarations.get_untracked();
+        self.send(store, &save_action(store, body, requires_declarations));
     }
 
     fn toggle_freeze(self, store: AppStore, is_frozen: bool) {
@@ -173,6 +205,12 @@ fn body(store: AppStore, form: PolicyForm) -> AnyView {
         let fields: Vec<_> = (0..FIELDS.len()).map(|index| field(form, index)).collect();
         view! { <p class="note">{note}</p> <div class="pair-of-fields">{fields}</div> }.into_any()
     };
+    let choose = move |kind: String| {
+        if kind != "own" {
+            form.requires_declarations.set(kind == "recommended");
+        }
+        form.kind.set(kind);
+    };
     let enforcement = form.enforcement.get_untracked();
     let required_role = if enforcement.is_some() {
         Role::Admin
@@ -182,8 +220,12 @@ fn body(store: AppStore, form: PolicyForm) -> AnyView {
     view! {
         <p data-testid="policy-preview">{move || form.preview.get()}</p>
         {enforcement.map(|(bold, rest)| view! { <p data-testid="policy-enforcement"><strong>{bold}</strong> " " {rest}</p> })}
-        <SegmentedControl label="Policy" choices chosen=form.kind choose=move |kind| form.kind.set(kind) />
+        <SegmentedControl label="Policy" choices chosen=form.kind choose />
         {fields}
+        <label class="check">
+            <input type="checkbox" data-testid="require-declarations" prop:checked=move || form.requires_declarations.get() on:change=move |event| form.requires_declarations.set(event_target_checked(&event)) />
+            "Refuse a lost protection, or a lost input in use, unless it is declared"
+        </label>
         <p class="field-note" role="alert" data-testid="policy-wrong">{move || form.error.get()}</p>
         <div class="dialog-foot">
             <button type="button" class="button" on:click=move |_| form.open.set(false)>"Cancel"</button>

@@ -135,7 +135,7 @@ async fn check_and_confirm(store: AppStore, draft: EditorDraft) {
     }
     let frozen = untrack(|| store.with_fleet(|f| f.freeze.as_ref().map(policy::freeze_notice)));
     let mut consequences = Vec::from_iter(untrack(|| draft.outdated_warning(store)));
-    consequences.extend(diff.iter().flat_map(draft_review::protection_lines));
+    consequences.extend(diff.iter().flat_map(draft_review::consequence_lines));
     consequences.extend(diff_failure);
     consequences.extend(checked.warning_lines());
     consequences.extend([frozen, removed].into_iter().flatten());
@@ -145,15 +145,13 @@ async fn check_and_confirm(store: AppStore, draft: EditorDraft) {
         let rest = "The draft differs from the serving version at most in its formatting.";
         consequences.push(("No setting changes.".to_owned(), rest.to_owned()));
     }
-    // Intended changes are declared to the judge, which only a staged rollout has. An enforced policy takes no declarations.
     let is_staged = untrack(|| store.with_fleet(|f| f.has_policy.then_some(()))).is_some();
-    let declarable = diff
-        .filter(|_| is_staged && enforcement.is_none())
-        .into_iter()
-        .flat_map(|it| it.declarable);
-    let choices: Vec<_> = declarable.map(|it| (it.expect, it.description)).collect();
+    // An enforced policy takes declarations only with an approval, so none is offered that it does not need.
+    let offers_all = is_staged && enforcement.is_none();
+    let choices = diff.map(|diff| draft_review::declaration_choices(&diff, offers_all));
+    let choices = choices.unwrap_or_default();
     let hint = (!choices.is_empty()).then(|| {
-        let rest = "The others roll the version back if clients notice them.";
+        let rest = "The policy may refuse the others, or roll them back.";
         (
             "Tick the changes that you intend.".to_owned(),
             rest.to_owned(),

@@ -134,7 +134,7 @@ pub async fn version_changes(fleet: &str, from: u64, to: u64) -> Vec<(String, St
             )];
         }
     };
-    let mut lines = draft_review::protection_lines(&diff);
+    let mut lines = draft_review::consequence_lines(&diff);
     lines.extend(compare::removal_warning(fleet, Some(&diff)).await);
     lines.extend(draft_review::change_lines(&diff));
     lines

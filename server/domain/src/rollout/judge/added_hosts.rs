@@ -8,7 +8,7 @@ use super::statistics::BROKEN_SHARE;
 use super::statuses::failed_calls;
 use super::target::JudgeTarget;
 use super::{FindingCollector, JudgeInput};
-use crate::rollout::{EVIDENCE_LEVEL, FindingKind, RequestRatio, RolloutReason};
+use crate::rollout::{EVIDENCE_LEVEL, RequestRatio, RolloutReason};
 
 /// This many calls to a host that fails them extend the window.
 const MIN_SUSPECT_CALLS: u64 = 2;
@@ -20,7 +20,6 @@ pub(super) fn check(
     backends: &[JudgeTarget<'_>],
     findings: &mut FindingCollector,
 ) {
-    let is_working = |calls: &RequestRatio| calls.total > 0 && calls.fraction() < 0.5;
     let called_before = BTreeSet::from_iter(
         backends
             .iter()
@@ -41,11 +40,32 @@ pub(super) fn check(
                 continue;
             }
             if let Some(certainty) = certainty(input, calls) {
-                let is_expected = backend.is_expected(input, FindingKind::Errors);
-                findings.add(reason(input, backend, host, calls), certainty, is_expected);
+                findings.add(reason(input, backend, host, calls), certainty);
             }
         }
     }
+}
+
+fn is_working(calls: &RequestRatio) -> bool {
+    calls.total > 0 && calls.fraction() < 0.5
+}
+
+/// Whether the change adds hosts to a backend, whose former hosts fail hardly any call. The added ones are then judged by [`check`]
+/// alone, which allows them time to start.
+pub(super) fn has_working_former_host(input: &JudgeInput<'_>, backend: &JudgeTarget<'_>) -> bool {
+    let callers = backend.endpoints.iter();
+    let added =
+        callers.flat_map(|(path, method)| &input.impact.for_endpoint(path, method).added_hosts);
+    let added = BTreeSet::from_iter(added.map(String::as_str));
+    if added.is_empty() {
+        return false;
+    }
+    let by_host = backend.statistics.new_by_host(&failed_calls);
+    let former = by_host
+        .into_iter()
+        .filter(|(host, _)| !added.contains(host));
+    let calls: RequestRatio = former.map(|(_, calls)| calls).sum();
+    calls.total > 0 && calls.fraction() <= input.options.settings.error_margin()
 }
 
 /// The finding waits for the window's end, because it hurts no client and the host may be starting.

@@ -41,9 +41,9 @@ pub(super) fn check(
             pooled_targets += 1;
         }
         if target.impact.is_added {
-            judge_added(input, target, findings);
+            judge_added(target, findings);
         } else if target.rejects_more && target.impact.backends_changed {
-            judge_admitted(input, target, threshold, findings);
+            judge_admitted(target, threshold, findings);
         }
     }
     let found = pooled.assess(threshold, findings.context);
@@ -51,8 +51,7 @@ pub(super) fn check(
     let locked_out = lockouts(targets).assess(threshold, findings.context);
     for found in [found, locked_out].into_iter().flatten() {
         let subject = FindingSubject::AllEndpoints;
-        let is_expected = input.accepts(FindingKind::ClientErrors, Some(&subject));
-        findings.add(reason(subject, found), found.certainty, is_expected);
+        findings.add(reason(subject, found), found.certainty);
     }
 }
 
@@ -130,14 +129,14 @@ fn judge_endpoint(
         } else {
             reason(subject, found)
         };
-        findings.add(reason, found.certainty, is_expected);
+        findings.add(reason, found.certainty);
     }
     (!is_expected && !is_fix && !impact.is_added && !impact.has_cache).then_some(all)
 }
 
 /// Judges an endpoint that the version adds. It fails if most requests get 5xx or are abandoned, as when it hangs. If most get
 /// 4xx, only a note is added, because a mistyped `url_pattern` is indistinguishable from a lookup that rarely finds anything.
-fn judge_added(input: &JudgeInput<'_>, target: &JudgeTarget<'_>, findings: &mut FindingCollector) {
+fn judge_added(target: &JudgeTarget<'_>, findings: &mut FindingCollector) {
     let subject = target.subject.clone();
     let unserved = target.failures(&admitted_share(|it| it >= CLIENT_CLOSED_STATUS));
     let unserved = findings.outside_outages(&unserved);
@@ -150,8 +149,7 @@ fn judge_added(input: &JudgeInput<'_>, target: &JudgeTarget<'_>, findings: &mut 
             new: unserved,
             old: RequestRatio::default(),
         };
-        let is_expected = target.is_expected(input, FindingKind::Errors);
-        findings.add(reason, FindingCertainty::Confirmed, is_expected);
+        findings.add(reason, FindingCertainty::Confirmed);
     } else if mostly_fails(new, MIN_BASELINE) {
         findings.notes.push(JudgeNote::NoBaseline { subject, new });
     }
@@ -160,7 +158,6 @@ fn judge_added(input: &JudgeInput<'_>, target: &JudgeTarget<'_>, findings: &mut 
 /// Detects a mistyped `url_pattern` behind a new access check or rate limit: nearly all requests that pass the check get 404
 /// or 405. The finding has the kind `errors`, so that declaring the check's 4xx as expected does not hide it.
 fn judge_admitted(
-    input: &JudgeInput<'_>,
     target: &JudgeTarget<'_>,
     mut threshold: FindingThreshold,
     findings: &mut FindingCollector,
@@ -169,12 +166,7 @@ fn judge_admitted(
     let series = (target.statistics).series(&admitted_share(|it| matches!(it, 404 | 405)));
     if let Some(found) = series.assess(threshold, findings.context) {
         let (subject, new, old) = (target.subject.clone(), found.new, found.baseline);
-        let is_expected = target.is_expected(input, FindingKind::Errors);
-        findings.add(
-            RolloutReason::Errors { subject, new, old },
-            found.certainty,
-            is_expected,
-        );
+        findings.add(RolloutReason::Errors { subject, new, old }, found.certainty);
     }
 }
 

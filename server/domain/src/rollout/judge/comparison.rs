@@ -76,6 +76,11 @@ pub enum JudgeNote {
         subject: FindingSubject,
         new: RequestRatio,
     },
+    /// The changed endpoints that have had no request on a switched node, and the first of their names.
+    Untested {
+        names: Vec<String>,
+        total: u64,
+    },
 }
 
 impl TrafficComparison {
@@ -106,6 +111,7 @@ impl JudgeNote {
             Self::NoBaseline { .. } => "no-baseline",
             Self::CheckPassed { .. } => "check-passed",
             Self::AdditionalRequests { .. } => "additional-requests",
+            Self::Untested { .. } => "untested",
         }
     }
 
@@ -115,7 +121,7 @@ impl JudgeNote {
             Self::FailsAlike { subject, .. }
             | Self::NoBaseline { subject, .. }
             | Self::AdditionalRequests { subject, .. } => Some(subject),
-            Self::CheckPassed { .. } => None,
+            Self::CheckPassed { .. } | Self::Untested { .. } => None,
         }
     }
 }
@@ -141,6 +147,17 @@ impl fmt::Display for JudgeNote {
                 f,
                 "{subject} is not judged: {new} fail, and there are no requests to compare with"
             ),
+            Self::Untested { names, total } => {
+                write!(
+                    f,
+                    "no request has tested the change of {}",
+                    names.join(", ")
+                )?;
+                match total - names.len() as u64 {
+                    0 => Ok(()),
+                    more => write!(f, " and {more} more"),
+                }
+            }
             Self::CheckPassed { name, text } => write!(f, "check {name} passed: {text}"),
             Self::AdditionalRequests { subject, new } => write!(
                 f,

@@ -85,7 +85,7 @@ pub(super) fn check(
             }
         }
         if let Some((reason, certainty)) = found.into_iter().rev().max_by_key(|it| it.1) {
-            findings.add(reason, certainty, is_expected);
+            findings.add(reason, certainty);
         }
         if is_pooled {
             all_new.merge(&latencies.new);
@@ -105,12 +105,7 @@ pub(super) fn check(
             (found, quantile(&all_new), quantile(&all_old))
         {
             let subject = FindingSubject::AllEndpoints;
-            let is_expected = input.accepts(FindingKind::Slow, Some(&subject));
-            findings.add(
-                reason(subject, percentile, new_ms, old_ms),
-                found.certainty,
-                is_expected,
-            );
+            findings.add(reason(subject, percentile, new_ms, old_ms), found.certainty);
         }
     }
 }

@@ -55,7 +55,7 @@ pub(super) fn check(
                     now: old,
                     before: found.before,
                 };
-                findings.add(reason, FindingCertainty::Confirmed, is_expected);
+                findings.add(reason, FindingCertainty::Confirmed);
             } else if kind == FindingKind::Errors && !is_expected {
                 outage.get_or_insert(RolloutReason::Backend { new, old });
             }

@@ -1,4 +1,4 @@
-//! Detects regressions in status codes: more 5xx, more redirects, and 401, 403 or 429 responses that have disappeared.
+//! Detects regressions in status codes: more 5xx, and 401, 403 or 429 responses that have disappeared.
 
 use super::assessment::{
     FindingCertainty, FindingThreshold, MIN_BASELINE, RatioIncrease, RatioTimeSeries,
@@ -14,8 +14,6 @@ pub(super) const ERROR_ODDS: f64 = 1.5;
 /// and no control group shows by how much.
 const UNCONTROLLED_ERROR_ODDS: f64 = 1.8;
 pub(super) const CLIENT_ERROR_ODDS: f64 = 1.8;
-/// Minimum increase in the fraction of redirected requests for a finding. It is large because redirects are normal responses.
-const REDIRECT_MARGIN: f64 = 0.2;
 /// An access check or rate limit counts as lost when its 401, 403 or 429 responses fall to about a fifth of the baseline.
 const GONE_ODDS: f64 = 5.0;
 /// Replaces `GONE_ODDS` when a new route takes over some of an endpoint's requests, because only some of its 401, 403 or 429
@@ -67,9 +65,9 @@ pub(super) fn status_share(
 
 /// Tests each endpoint or backend for an increase in failures. Then tests the changed ones together, reported as `pool`, because
 /// failures may be spread thinly.
-pub(super) fn check_errors(
+pub(super) fn check_errors<'t, 'a: 't>(
     input: &JudgeInput<'_>,
-    targets: &[JudgeTarget<'_>],
+    targets: impl IntoIterator<Item = &'t JudgeTarget<'a>>,
     metric: RatioMetric<'_>,
     pool: FindingSubject,
     findings: &mut FindingCollector,
@@ -114,11 +112,7 @@ pub(super) fn check_errors(
             // Without old nodes, new failures of an unchanged endpoint are more likely caused by its backend.
             if impact.is_changed || (has_control && !impact.has_cache) {
                 let (subject, new, old) = (subject.clone(), found.new, found.baseline);
-                findings.add(
-                    RolloutReason::Errors { subject, new, old },
-                    found.certainty,
-                    is_expected,
-                );
+                findings.add(RolloutReason::Errors { subject, new, old }, found.certainty);
             }
         } else if let Some(old) = preexisting_failure_ratio(&series)
             .filter(|_| pool == FindingSubject::AllEndpoints && !target.has_retired_requests())
@@ -144,7 +138,6 @@ pub(super) fn check_errors(
                 findings.add(
                     RolloutReason::Errors { subject, new, old },
                     FindingCertainty::Confirmed,
-                    is_expected,
                 );
             } else if old.total == 0 && is_failing(new) && pool == FindingSubject::AllEndpoints {
                 findings.notes.push(JudgeNote::NoBaseline { subject, new });
@@ -156,22 +149,16 @@ pub(super) fn check_errors(
             pooled_targets += 1;
         }
     }
-    let is_expected = input.accepts(FindingKind::Errors, Some(&pool));
     let found = pooled.assess(threshold(&pooled, true, 0.0), findings.context);
     if let Some(found) = found.filter(|_| pooled_targets > 1) {
         let (subject, new, old) = (pool.clone(), found.new, found.baseline);
-        findings.add(
-            RolloutReason::Errors { subject, new, old },
-            found.certainty,
-            is_expected,
-        );
+        findings.add(RolloutReason::Errors { subject, new, old }, found.certainty);
     }
     if !findings.has_baseline && mostly_fails(unjudged, MIN_BASELINE) {
         let (subject, new, old) = (pool, unjudged, RequestRatio::default());
         findings.add(
             RolloutReason::Errors { subject, new, old },
             FindingCertainty::Confirmed,
-            is_expected,
         );
     }
 }
@@ -234,59 +221,9 @@ pub(super) fn mostly_fails(share: RequestRatio, min_requests: u64) -> bool {
     share.total >= min_requests && share.fraction() > 0.5
 }
 
-/// Detects an increase in redirects. A redirect loop, such as from `ssl_redirect` behind a load balancer that terminates TLS,
-/// would otherwise look healthy.
-pub(super) fn check_redirects(
-    input: &JudgeInput<'_>,
-    targets: &[JudgeTarget<'_>],
-    findings: &mut FindingCollector,
-) {
-    if input.state.meta().feature_level < JUDGE_LEVEL {
-        return;
-    }
-    let threshold = FindingThreshold {
-        odds: CLIENT_ERROR_ODDS,
-        margin: REDIRECT_MARGIN,
-        floor: 0.0,
-        is_touched: true,
-        follows_clients: true,
-        starts_at_switch: true,
-    };
-    let mut test = |subject: FindingSubject, series: &RatioTimeSeries, is_expected| {
-        if let Some(found) = series.assess(threshold, findings.context) {
-            let (new, old) = (found.new, found.baseline);
-            findings.add(
-                RolloutReason::Redirects { subject, new, old },
-                found.certainty,
-                is_expected,
-            );
-        }
-    };
-    let redirected = admitted_share(|it| it / 100 == 3 && it != 304);
-    let mut pooled = RatioTimeSeries::default();
-    for target in targets
-        .iter()
-        .filter(|it| it.impact.is_changed && !it.impact.is_added)
-    {
-        let series = target.failures(&redirected);
-        let is_expected = target.is_expected(input, FindingKind::Redirects);
-        test(target.subject.clone(), &series, is_expected);
-        if !is_expected {
-            pooled.add(&series);
-        }
-    }
-    let all = FindingSubject::AllEndpoints;
-    let is_expected = input.accepts(FindingKind::Redirects, Some(&all));
-    test(all, &pooled, is_expected);
-}
-
 /// Detects a lost validator or rate limit, which would otherwise look healthy. Neither can be lost unless its configuration has
 /// changed.
-pub(super) fn check_rejections_gone(
-    input: &JudgeInput<'_>,
-    targets: &[JudgeTarget<'_>],
-    findings: &mut FindingCollector,
-) {
+pub(super) fn check_rejections_gone(targets: &[JudgeTarget<'_>], findings: &mut FindingCollector) {
     let threshold = FindingThreshold {
         odds: GONE_ODDS,
         margin: GONE_MARGIN,
@@ -317,8 +254,7 @@ pub(super) fn check_rejections_gone(
                 let (new, old) = reported_rejections(target, found);
                 let subject = target.subject.clone();
                 let reason = RolloutReason::RejectionsGone { subject, new, old };
-                let is_expected = target.is_expected(input, FindingKind::RejectionsGone);
-                findings.add(reason, found.certainty, is_expected);
+                findings.add(reason, found.certainty);
             }
         }
     }

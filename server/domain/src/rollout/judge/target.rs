@@ -6,12 +6,19 @@ use super::JudgeInput;
 use super::assessment::{MIN_BASELINE, RatioTimeSeries};
 use super::statistics::{JudgeTargetStatistics, RatioMetric, count_responses, is_rejection};
 use crate::rollout::impact::{UNKNOWN_IMPACT, backend_key};
-use crate::rollout::{EndpointImpact, FindingKind, FindingSubject, RequestRatio, RolloutReason};
+use crate::rollout::{EndpointImpact, FindingSubject, RequestRatio};
 use crate::series::{NO_ROUTE, PackedSeries, SeriesKind};
 
 /// If the fraction of 401, 403 and 429 responses exceeds a baseline's by this much, the remaining requests are no longer
 /// comparable with the baseline's.
 const MIN_REJECTION_INCREASE: f64 = 0.1;
+
+/// Everything that is judged.
+pub(super) struct JudgeTargets<'a> {
+    pub endpoints: Vec<JudgeTarget<'a>>,
+    pub backends: Vec<JudgeTarget<'a>>,
+    pub totals: JudgeTargetStatistics<'a>,
+}
 
 /// An endpoint or a backend that is judged.
 pub(super) struct JudgeTarget<'a> {
@@ -42,9 +49,30 @@ pub(super) struct ReroutedBackendCalls<'a> {
     pub has_unrelated_calls: bool,
 }
 
+impl<'a> JudgeTargets<'a> {
+    pub fn collect(input: &JudgeInput<'a>) -> Self {
+        let totals = JudgeTargetStatistics::collect(input, SeriesKind::Total).pop_first();
+        Self {
+            endpoints: JudgeTarget::endpoints(input),
+            backends: if input.is_same_engine() {
+                JudgeTarget::backends(input)
+            } else {
+                Vec::new()
+            },
+            totals: totals.unwrap_or_default().1,
+        }
+    }
+
+    /// Whether there are enough requests to compare with, from the old nodes or from the switched nodes before their switch.
+    pub fn has_baseline(&self, input: &JudgeInput<'_>) -> bool {
+        let [_, old, past] = self.totals.metrics();
+        old.requests + past.requests >= MIN_BASELINE.min(input.options.settings.min_requests())
+    }
+}
+
 impl<'a> JudgeTarget<'a> {
     /// Returns the endpoints to judge, busiest first. Skips those that the judge's settings exclude.
-    pub fn endpoints(input: &JudgeInput<'a>) -> Vec<Self> {
+    fn endpoints(input: &JudgeInput<'a>) -> Vec<Self> {
         let is_declared = |path: &str, method: &str| input.is_removal_declared(path, method);
         let retired = retired_endpoints(input);
         let removed = input.impact.0.iter().filter(|it| it.1.is_removed);
@@ -96,7 +124,7 @@ impl<'a> JudgeTarget<'a> {
 
     /// Returns the backends to judge. Skips an unchanged backend if any endpoint that calls it is excluded from judging, and a
     /// changed backend only if all its `endpoints` are.
-    pub fn backends(input: &JudgeInput<'a>) -> Vec<Self> {
+    fn backends(input: &JudgeInput<'a>) -> Vec<Self> {
         let (callers, retired) = (input.impact.callers(), retired_endpoints(input));
         let all = JudgeTargetStatistics::collect(input, SeriesKind::Backend);
         let by_key = all.iter().map(|(name, it)| (backend_key(name.1), it));
@@ -207,43 +235,6 @@ impl<'a> JudgeTarget<'a> {
 
     pub fn has_retired_requests(&self) -> bool {
         !self.retired.is_empty()
-    }
-
-    /// Whether the predicate `exempts` (path, method) covers this endpoint or backend. A changed backend is exempt only if all
-    /// its `endpoints` are, because its calls are not counted per endpoint, and exempting one must not hide a regression in
-    /// another.
-    fn is_exempt(&self, exempts: impl Fn(&str, &str) -> bool) -> bool {
-        let mut exempt = self.endpoints.iter().map(|it| exempts(it.0, it.1));
-        if self.impact.is_changed {
-            !self.endpoints.is_empty() && exempt.all(|it| it)
-        } else {
-            exempt.any(|it| it)
-        }
-    }
-
-    /// Whether the publisher declared, or an operator accepted, a finding of this kind for this endpoint or backend, or for the
-    /// endpoints that call the backend.
-    pub fn is_expected(&self, input: &JudgeInput<'_>, kind: FindingKind) -> bool {
-        let accepted = input.rollout.accepted.iter();
-        let accepted = accepted.filter(|it| it.finding_kind() == Some(kind));
-        let accepted: Vec<_> = accepted.filter_map(RolloutReason::subject).collect();
-        let covers_target = |subject: &&FindingSubject| match subject {
-            // If the configurations could not be read, it is unknown which endpoints call a backend. A finding accepted for any
-            // endpoint then covers the backend.
-            FindingSubject::Endpoint { .. } => self.endpoints.is_empty(),
-            FindingSubject::AllEndpoints => matches!(self.subject, FindingSubject::Backend(_)),
-            FindingSubject::AllBackends | FindingSubject::Backend(_) => **subject == self.subject,
-        };
-        let is_named = |path: &str, method: &str| {
-            let (path, method) = (path.to_owned(), method.to_owned());
-            input.options.expects_by_name(kind, &method, &path)
-                || accepted.contains(&&FindingSubject::Endpoint { method, path })
-        };
-        // A finding that is declared as expected on all endpoints does not cover a removed endpoint, because that would hide a
-        // mistyped path.
-        (input.options.expects(kind, None) && !self.impact.is_removed)
-            || accepted.iter().any(covers_target)
-            || self.is_exempt(is_named)
     }
 }
 

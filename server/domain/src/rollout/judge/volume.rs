@@ -1,11 +1,12 @@
 //! Measures failures and responses relative to the nodes' total traffic. The failure rate of a single endpoint or backend can
 //! mislead when its request volume changes.
 
-use super::assessment::{MIN_BASELINE, RatioTimeSeries};
+use super::FindingCollector;
+use super::assessment::{FindingCertainty, MIN_BASELINE, RatioTimeSeries};
 use super::statistics::{BROKEN_SHARE, JudgeTargetStatistics, RatioMetric, count_responses};
 use super::statuses::failed_calls;
 use super::target::JudgeTarget;
-use crate::rollout::RequestRatio;
+use crate::rollout::{RequestRatio, RolloutReason};
 use crate::series::PackedSeries;
 
 /// The z-score at which a backend counts as having more failures per gateway request than in its baselines.
@@ -110,23 +111,46 @@ fn has_fewer_calls(backend: &JudgeTarget<'_>, totals: &JudgeTargetStatistics<'_>
     backend.impact.is_changed && usual.is_some_and(|it| new.fraction() < FEWER_CALLS_RATIO * it)
 }
 
-/// Whether a changed endpoint has far fewer responses than its baselines predict. Requests are counted when they end, so this is
-/// the only sign of a hanging endpoint until its timeout.
-pub(super) fn is_starved(endpoint: &JudgeTarget<'_>, totals: &JudgeTargetStatistics<'_>) -> bool {
-    // Skip CORS preflights, which cannot hang because the gateway responds to them itself. Also skip a removed endpoint, whose
-    // requests move to another route.
-    let is_preflight = endpoint.endpoints.iter().all(|it| it.1 == "OPTIONS");
-    let can_hang = !is_preflight && !endpoint.is_unrouted() && !endpoint.impact.is_removed;
-    if !endpoint.impact.is_changed || !can_hang {
-        return false;
+/// Detects changed endpoints with far fewer responses than their baselines predict. Requests are counted when they end, so this
+/// is the only sign of a hanging endpoint until its timeout, and of browsers that CORS turns away.
+pub(super) fn check_missing_requests(
+    endpoints: &[JudgeTarget<'_>],
+    totals: &JudgeTargetStatistics<'_>,
+    findings: &mut FindingCollector,
+) {
+    for endpoint in endpoints
+        .iter()
+        .filter(|endpoint| endpoint.impact.is_changed)
+    {
+        // A longer `max_age` makes preflights rare, and the requests of a removed endpoint move to another route.
+        let is_preflight = endpoint
+            .endpoints
+            .iter()
+            .all(|(_, method)| *method == "OPTIONS");
+        if is_preflight || endpoint.is_unrouted() || endpoint.impact.is_removed {
+            continue;
+        }
+        let CountsPerRequest { new, baselines } = rates(&endpoint.statistics, &responses, totals);
+        let usual = baselines
+            .into_iter()
+            .map(RequestRatio::fraction)
+            .reduce(f64::min);
+        let expected = usual.unwrap_or(0.0) * new.total as f64;
+        if expected < MIN_EXPECTED_RESPONSES || new.count as f64 >= STARVED_RATIO * expected {
+            continue;
+        }
+        let reason = RolloutReason::MissingRequests {
+            subject: endpoint.subject.clone(),
+            received: new.count,
+            expected: expected.round() as u64,
+        };
+        let certainty = if findings.context.is_final_test {
+            FindingCertainty::Confirmed
+        } else {
+            FindingCertainty::Suspected
+        };
+        findings.add(reason, certainty);
     }
-    let CountsPerRequest { new, baselines } = rates(&endpoint.statistics, &responses, totals);
-    let usual = baselines
-        .into_iter()
-        .map(RequestRatio::fraction)
-        .reduce(f64::min);
-    let expected = usual.unwrap_or(0.0) * new.total as f64;
-    expected >= MIN_EXPECTED_RESPONSES && (new.count as f64) < STARVED_RATIO * expected
 }
 
 /// Whether the switched nodes' new failures come from additional requests, such as a scanner's, because those nodes still have

@@ -83,3 +83,14 @@ fn a_rarely_called_dead_host_is_named_after_the_extended_window() {
     let reason = reason.expect("a finding");
     assert!(reason.contains("added host http://new failed"), "{reason}");
 }
+
+#[test]
+fn a_late_host_does_not_count_against_a_backend_whose_failures_clients_do_not_see() {
+    let mut fleet = started_fleet();
+    for impact in fleet.impact.0.values_mut() {
+        impact.mirrors_backend_status = false;
+    }
+    run(&mut fleet, 30, &with_host("http://new", 40, 40));
+    run(&mut fleet, 300, &with_host("http://new", 100, 0));
+    assert_eq!(fleet.rollout().phase, RolloutPhase::Complete);
+}

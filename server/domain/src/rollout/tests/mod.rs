@@ -6,6 +6,7 @@ mod back_to_back;
 mod baselines;
 mod declarations;
 mod enforcement;
+mod evidence;
 mod exemptions;
 mod judging;
 mod late_failures;

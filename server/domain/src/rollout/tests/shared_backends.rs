@@ -57,12 +57,16 @@ fn incomplete_responses_reveal_failures_that_a_busy_endpoint_hides() {
 }
 
 #[test]
-fn incomplete_responses_pass_if_they_failed_before_or_no_call_fails() {
-    for (before, with_change) in [
-        (traffic(0, 3, 33), traffic(3, 0, 33)),
-        (traffic(0, 0, 1), traffic(5, 0, 1)),
-    ] {
-        assert_eq!(outcome(false, &before, &with_change).serving(), [2; 3]);
+fn incomplete_responses_pass_if_they_failed_before() {
+    let world = outcome(false, &traffic(0, 3, 33), &traffic(3, 0, 33));
+    assert_eq!(world.serving(), [2; 3]);
+}
+
+#[test]
+fn incomplete_responses_without_failed_calls_fail_only_an_existing_endpoint() {
+    for (is_added, serving) in [(false, 1), (true, 2)] {
+        let world = outcome(is_added, &traffic(0, 0, 1), &traffic(5, 0, 1));
+        assert_eq!(world.serving(), [serving; 3]);
     }
 }
 

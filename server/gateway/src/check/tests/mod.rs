@@ -83,6 +83,26 @@ fn assert_warning(document: &str, code: &str, pointer: &str, line: usize, column
 }
 
 #[test]
+fn settings_that_silently_lose_a_parameter_or_the_body_are_warnings() {
+    let braces = r#", "input_query_strings": ["{page}"]"#;
+    let text = r#", "output_encoding": "string""#;
+    for (endpoint, key) in [(braces, "input_query_strings"), (text, "output_encoding")] {
+        let found = single_finding(&document("", endpoint, ""), CheckStrictness::Strict);
+        assert_eq!(found.1, format!("/endpoints/0/{key}"));
+    }
+    for backend in [
+        r#", "encoding": "string""#,
+        r#", "mapping": {"text": "content"}"#,
+    ] {
+        let report = check(
+            document("", text, backend).as_bytes(),
+            CheckStrictness::Strict,
+        );
+        assert!(report.findings.is_empty(), "{report}");
+    }
+}
+
+#[test]
 fn a_good_document_gives_a_configuration_with_everything_inherited() {
     let config = valid_config();
     assert_eq!((config.name.as_str(), config.port), ("shop", 8090));

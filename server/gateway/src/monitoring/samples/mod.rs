@@ -69,6 +69,7 @@ pub struct SampleOptions {
 pub struct RequestSampler {
     options: OnceLock<SampleOptions>,
     version: AtomicU64,
+    input_round: AtomicU64,
     state: Mutex<SamplerState>,
 }
 
@@ -98,7 +99,16 @@ impl RequestSampler {
         self.version.load(Ordering::Relaxed)
     }
 
-    fn is_off(&self) -> bool {
+    /// Lets each endpoint sample the names of its next request.
+    pub fn begin_input_round(&self) {
+        self.input_round.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn input_round(&self) -> u64 {
+        self.input_round.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn is_off(&self) -> bool {
         self.options
             .get()
             .is_none_or(|it| it.detail == SampleDetail::Off)

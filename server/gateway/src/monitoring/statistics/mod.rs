@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use krakend_routing::Router;
+use krakend_usage::InputCounts;
 
 use crate::monitoring::samples::{RequestSampler, RequestTrace};
 use parking_lot::{Mutex, RwLock};
@@ -49,6 +50,7 @@ pub struct GatewayStatistics {
     /// The endpoints that were removed from the fleet, perhaps before this gateway started.
     fleet_former_routes: RwLock<Option<Router>>,
     sampler: Arc<RequestSampler>,
+    cors_inputs: Mutex<InputCounts>,
 }
 
 /// Counts a client connection as open until it is dropped.
@@ -136,6 +138,10 @@ impl GatewayStatistics {
         self.backend(host, url_pattern).record(outcome, latency);
     }
 
+    pub(super) fn add_cors_inputs(&self, counts: InputCounts) {
+        self.cors_inputs.lock().merge(counts);
+    }
+
     /// Counts one accepted client connection, which counts as open until the returned guard is dropped.
     pub fn record_connection(self: &Arc<Self>) -> OpenConnectionGuard {
         self.connections.fetch_add(1, Ordering::Relaxed);
@@ -159,7 +165,10 @@ impl GatewayStatistics {
         self.sampler().move_masked_rejections(&mut endpoints);
         let total = self.connections.load(Ordering::Relaxed);
         let connections = total - std::mem::replace(&mut *taken, total);
-        self.build_snapshot(endpoints, backends, connections)
+        StatisticsSnapshot {
+            cors_inputs: std::mem::take(&mut self.cors_inputs.lock()),
+            ..self.build_snapshot(endpoints, backends, connections)
+        }
     }
 
     fn build_snapshot(
@@ -173,6 +182,7 @@ impl GatewayStatistics {
             backends,
             connections,
             open_connections: self.open_connections.load(Ordering::Relaxed),
+            cors_inputs: InputCounts::default(),
         }
         .sorted()
     }

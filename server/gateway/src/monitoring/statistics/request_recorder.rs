@@ -6,9 +6,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Method, StatusCode};
+use krakend_usage::{InputCounts, MediaType};
 
 use super::EndpointSeries;
+use super::series::FinishedResponse;
 use crate::monitoring::samples::{BackendCall, RejectionReason, RequestOutcome, RequestTrace};
 use crate::protocol::upload::UploadMonitor;
 
@@ -31,6 +34,9 @@ pub struct RequestRecorder {
     /// The status that the client received. `None` until the head is recorded.
     head_status: Option<u16>,
     is_incomplete: bool,
+    media_type: MediaType,
+    /// The names of a sampled request, until its status is known.
+    inputs: Option<Box<InputCounts>>,
     bytes_sent: u64,
     /// Since when the client has been waiting for a part of the body that the backend owes it.
     body_stalled_since: Option<Instant>,
@@ -56,6 +62,8 @@ impl RequestRecorder {
             status: CLIENT_CLOSED_REQUEST,
             head_status: None,
             is_incomplete: false,
+            media_type: MediaType::Other,
+            inputs: None,
             bytes_sent: 0,
             body_stalled_since: None,
             head_latency: None,
@@ -69,10 +77,23 @@ impl RequestRecorder {
         self.started
     }
 
+    /// Counts these names if the request succeeds.
+    pub(crate) fn set_inputs(&mut self, inputs: Option<Box<InputCounts>>) {
+        self.inputs = inputs;
+    }
+
     /// Records the head of the response.
     pub fn set_head(&mut self, status: StatusCode, headers: &HeaderMap) {
         self.set_status(status);
         self.head_status = Some(self.status);
+        if let Some(content_type) = headers.get(CONTENT_TYPE) {
+            self.media_type = MediaType::of(content_type.as_bytes());
+        }
+        if let Some(inputs) = self.inputs.take()
+            && self.status < 400
+        {
+            self.series.add_inputs(*inputs);
+        }
         if let Some(trace) = &self.trace {
             trace.read_response_headers(status, headers);
         }
@@ -188,10 +209,12 @@ impl Drop for RequestRecorder {
         }
         let latency = self.head_latency.unwrap_or(elapsed);
         self.finish_trace(latency);
-        if self.is_partial() {
-            self.series.record_incomplete(latency, self.bytes_sent);
-        } else {
-            self.series.record(self.status, latency, self.bytes_sent);
-        }
+        self.series.record_response(FinishedResponse {
+            status: self.status,
+            latency,
+            bytes_sent: self.bytes_sent,
+            media_type: self.media_type,
+            is_incomplete: self.is_partial(),
+        });
     }
 }

@@ -2,9 +2,13 @@
 
 use std::time::Duration;
 
+use krakend_usage::{InputCounts, MediaType};
 use parking_lot::Mutex;
 
 use super::snapshot::{BackendStatistics, EndpointStatistics, new_sketch};
+
+/// A body of at most this size has no content: `{}`, `[]` or `null`, perhaps with a line break.
+const MAX_EMPTY_BODY_BYTES: u64 = 5;
 
 /// The requests of one endpoint and method.
 pub type EndpointSeries = MetricSeries<EndpointStatistics>;
@@ -31,6 +35,15 @@ struct OpenInterval<R> {
     row: Option<Box<R>>,
     /// The number of consecutive collections that found no row.
     idle_intervals: u32,
+}
+
+pub(super) struct FinishedResponse {
+    pub status: u16,
+    pub latency: Duration,
+    pub bytes_sent: u64,
+    pub media_type: MediaType,
+    /// Whether it has status 200, and lacks some backend's data.
+    pub is_incomplete: bool,
 }
 
 /// How a backend's call ended.
@@ -114,12 +127,19 @@ impl EndpointSeries {
         self.add(|row| row.add_request(status, latency, bytes_sent));
     }
 
-    /// Like [`Self::record`], for a response with status 200 that lacks some backend's data.
-    pub fn record_incomplete(&self, latency: Duration, bytes_sent: u64) {
+    pub(super) fn record_response(&self, response: FinishedResponse) {
         self.add(|row| {
-            row.add_request(200, latency, bytes_sent);
-            row.incomplete += 1;
+            row.add_request(response.status, response.latency, response.bytes_sent);
+            row.incomplete += u64::from(response.is_incomplete);
+            if matches!(response.status, 200..=203 | 206) {
+                row.media_types[response.media_type as usize] += 1;
+                row.empty += u64::from(response.bytes_sent <= MAX_EMPTY_BODY_BYTES);
+            }
         });
+    }
+
+    pub(super) fn add_inputs(&self, inputs: InputCounts) {
+        self.add(|row| row.inputs.merge(inputs));
     }
 
     /// Adds the bytes of a stream whose request has already been counted.
@@ -157,6 +177,9 @@ impl StatisticsRow for EndpointStatistics {
             method: method.to_owned(),
             status: Default::default(),
             incomplete: 0,
+            media_types: Default::default(),
+            empty: 0,
+            inputs: InputCounts::default(),
             masked: Default::default(),
             bytes_sent: 0,
             latency: new_sketch(),

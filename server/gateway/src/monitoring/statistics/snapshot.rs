@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use krakend_usage::{InputCounts, MediaType};
 use sketches_ddsketch::{Config, DDSketch};
 
 /// Creates an empty sketch of latencies in milliseconds, with a relative error of 1 % and at most 2,048 bins. All sketches must
@@ -21,6 +22,8 @@ pub struct StatisticsSnapshot {
     pub connections: u64,
     /// Client connections open at the end of the interval.
     pub open_connections: u64,
+    /// Set only by [`super::GatewayStatistics::take_interval`].
+    pub cors_inputs: InputCounts,
 }
 
 /// Requests to one endpoint.
@@ -34,6 +37,12 @@ pub struct EndpointStatistics {
     pub status: BTreeMap<u16, u64>,
     /// The responses with status 200 that lack some backend's data, or have no data.
     pub incomplete: u64,
+    /// The successful responses that may have a body, by the position of their media type.
+    pub media_types: [u64; MediaType::ALL.len()],
+    /// Those of them whose body has no content.
+    pub empty: u64,
+    /// The names in a sample of the successful requests.
+    pub inputs: InputCounts,
     /// Set only by [`super::GatewayStatistics::take_interval`].
     pub masked: crate::monitoring::samples::MaskedRejections,
     /// The bytes of response bodies, as sent to clients.

@@ -141,6 +141,13 @@ impl ApiCaller {
         }
     }
 
+    /// Whether the caller may read the request samples of all the fleet's endpoints.
+    pub fn may_see_clients(&self, fleet: &FleetName) -> bool {
+        self.may(Permission::Inspect)
+            && !self.is_team_member()
+            && self.require_in_scope(Some(fleet)).is_ok()
+    }
+
     pub fn may(&self, permission: Permission) -> bool {
         permission.is_held_by(self.role, self.details.grant)
     }

@@ -102,6 +102,7 @@ pub async fn between(
     let request = DiffRequest {
         settings: api.settings.clone(),
         state: view.state.clone(),
+        shows_client_names: caller.may_see_clients(&fleet),
         fleet,
         from,
         to: Some(to),
@@ -165,6 +166,7 @@ pub async fn diff_document(
     let request = DiffRequest {
         settings: api.settings.clone(),
         state: view.state.clone(),
+        shows_client_names: caller.may_see_clients(&fleet),
         fleet,
         from,
         to: None,
@@ -198,6 +200,7 @@ pub struct DiffRequest {
     to: Option<u64>,
     hides_secrets: bool,
     shows_files: bool,
+    shows_client_names: bool,
     /// The lines around each change in the unified diff, or `None` for all.
     pub context: Option<usize>,
 }
@@ -218,6 +221,7 @@ impl DiffRequest {
             from,
             to,
             hides_secrets: true,
+            shows_client_names: caller.may_see_clients(&composer.fleet),
             shows_files: caller.may(Permission::Inspect),
             context: None,
         }
@@ -265,6 +269,7 @@ impl DiffRequest {
         let new = NormalizedDocument::new(parse(new_text)?);
         let declarable = diff::declarable(&old, &new);
         let protections = diff::protection_changes(&old, &new);
+        let consequences = self.consequences(&old, &new);
         drop((old, new));
 
         let mut old = parse(old_text)?;
@@ -295,12 +300,36 @@ impl DiffRequest {
             lost_protections: protections.lost,
             changed_protections: protections.changed,
             certificate_warnings,
+            consequences,
             declarable: if self.from == 0 {
                 Vec::new()
             } else {
                 declarable
             },
         })
+    }
+
+    fn consequences(
+        &self,
+        old: &NormalizedDocument,
+        new: &NormalizedDocument,
+    ) -> Vec<api::Consequence> {
+        if self.from == 0 {
+            return Vec::new();
+        }
+        let usage = diff::FleetUsage {
+            state: &self.state,
+            fleet: &self.fleet,
+            now: clock::now_ms(),
+            shows_client_names: self.shows_client_names,
+        };
+        let found = diff::consequences(old, new, usage).into_iter();
+        let found = found.map(|consequence| api::Consequence {
+            kind: consequence.kind.name().into(),
+            description: consequence.description,
+            expect: consequence.declaration.as_ref().map(ToString::to_string),
+        });
+        found.collect()
     }
 
     fn file_text(&self, file: &FileRef) -> Option<String> {

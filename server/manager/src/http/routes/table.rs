@@ -10,7 +10,7 @@ use crate::http::{
         embedded_features, events, feature_level, fleets, format, group, incidents, installation,
         join_tokens, keyring, licensing, managers, measurements, nodes, notifications, objectives,
         operations, requests, restart, rollout, secret, sign_in, silences, snapshot,
-        staged::{self, checks, enforcement, judge, policy},
+        staged::{self, checks, declarations, enforcement, judge, policy},
         statistics, teams, timeline, tokens, trial,
     },
     metrics, openapi,
@@ -115,6 +115,8 @@ operations! {
         delete "/v1/fleets/{fleet}/policy" => policy::remove, Operate in Fleet;
         get "/v1/fleets/{fleet}/policy/judge" => judge::show, Read in Fleet;
         put "/v1/fleets/{fleet}/policy/judge" => judge::set, Operate in Fleet;
+        get "/v1/fleets/{fleet}/policy/declarations" => declarations::show, Read in Fleet;
+        put "/v1/fleets/{fleet}/policy/declarations" => declarations::set, Operate in Fleet;
         get "/v1/fleets/{fleet}/policy/checks/{name}" => checks::show, Read in Fleet;
         put "/v1/fleets/{fleet}/policy/checks/{name}" => checks::set, Administer in Fleet;
         delete "/v1/fleets/{fleet}/policy/checks/{name}" => checks::remove, Administer in Fleet;

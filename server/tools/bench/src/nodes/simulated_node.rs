@@ -335,6 +335,7 @@ impl SampleGenerator {
 
     fn batch(&self, samples: Vec<Bytes>) -> wire::StatisticsBatch {
         wire::StatisticsBatch {
+            inputs: Bytes::new(),
             stream: self.stream.to_vec().into(),
             samples,
         }

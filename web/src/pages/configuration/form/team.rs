@@ -6,7 +6,7 @@ use crate::data::store::ConfirmPrompt;
 use crate::pages::configuration::publish::message;
 use crate::pages::teams::team_path;
 use crate::pure::{draft_review, route, team};
-use crate::ui::button::{ActionButton, confirm};
+use crate::ui::button::{ActionButton, confirm_with_options};
 use gloo_net::http::Method;
 use krakend_api::{ConfigurationDiff, Role, Team, TeamEndpoints};
 use leptos::prelude::*;
@@ -37,7 +37,7 @@ pub fn owner_notice(form: FormState, owner: Team) -> AnyView {
         let owner = owner.clone();
         spawn_local(async move {
             match review(form, &owner).await {
-                Ok(prompt) => confirm(store, prompt),
+                Ok((prompt, choices)) => confirm_with_options(store, prompt, choices),
                 Err(failure) => store.show_toast(failure.message(), true),
             }
         });
@@ -52,7 +52,11 @@ pub fn owner_notice(form: FormState, owner: Team) -> AnyView {
     .into_any()
 }
 
-async fn review(form: FormState, owner: &Team) -> Result<ConfirmPrompt, RequestError> {
+/// Returns the prompt, and the declarations that it offers.
+async fn review(
+    form: FormState,
+    owner: &Team,
+) -> Result<(ConfirmPrompt, Vec<(String, String)>), RequestError> {
     let store = form.store;
     let name = &owner.name;
     let document = untrack(|| form.team_document(owner));
@@ -67,26 +71,27 @@ async fn review(form: FormState, owner: &Team) -> Result<ConfirmPrompt, RequestE
         api::parse(&api::write(Method::POST, &diff_url, Some(&document), &[]).await?)?;
     let TeamEndpoints { base, .. } = api::get(&source_url).await?;
     let removes = (diff.endpoints_removed > 0).to_string();
-    let url = route::build_url(
-        &publish_path,
-        &[
-            ("message", &message()),
+    let message = message();
+    let publish = move || {
+        let expect = store.checked_options.get_untracked().join(",");
+        let query = [
+            ("message", &*message),
             ("base", &base),
             ("confirm_removals", &removes),
-        ],
-    );
-    Ok(ConfirmPrompt {
+            ("expect", &expect),
+        ];
+        let url = route::build_url(&publish_path, &query);
+        let outcome = "Submitted. The Changes tab shows the outcome.".to_owned();
+        api::write_action(Method::POST, url, Some(document.clone()), outcome)()
+    };
+    let prompt = ConfirmPrompt {
         title: format!("Publish the endpoints of {name}?"),
         consequences: draft_review::team_lines(&diff),
         required_input: None,
         cancel_label: "Cancel".to_owned(),
         confirm_label: "Publish".to_owned(),
         dangerous: draft_review::takes_away(&diff),
-        run: api::write_action(
-            Method::POST,
-            url,
-            Some(document),
-            "Submitted. The Changes tab shows the outcome.".to_owned(),
-        ),
-    })
+        run: std::sync::Arc::new(publish),
+    };
+    Ok((prompt, draft_review::declaration_choices(&diff, false)))
 }

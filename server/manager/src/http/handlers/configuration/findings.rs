@@ -6,7 +6,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
-use krakend_domain::{CommandError, Decision};
+use krakend_domain::Decision;
 use krakend_gateway::{ConfigReport, Finding, FindingSeverity};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -48,8 +48,12 @@ pub enum CheckOutput {
     WithSummary(api::Checked),
 }
 
-fn to_api_prediction(decision: &Result<Decision, CommandError>) -> api::Prediction {
-    let (outcome, message) = match decision {
+fn to_api_prediction(prediction: &Prediction) -> api::Prediction {
+    let (outcome, message) = match &prediction.decision {
+        _ if prediction.lacks_declarations => (
+            "refused",
+            "would be refused, because the fleet's policy needs these declarations".into(),
+        ),
         Ok(Decision::Unchanged(_)) => ("unchanged", "would change nothing".into()),
         Ok(Decision::Withdraw) => (
             "withdraws",
@@ -75,7 +79,7 @@ pub fn check_response(
 ) -> Response {
     let mut checked = to_api_report(&prediction.warnings);
     if is_exact {
-        checked.prediction = Some(to_api_prediction(&prediction.decision));
+        checked.prediction = Some(to_api_prediction(prediction));
     }
     let body = if query.summary {
         CheckOutput::WithSummary(checked)

@@ -258,7 +258,7 @@ pub async fn check(
         },
         allow_warnings: admission.allow_warnings,
     };
-    match publishing::check(&context, &draft).await {
+    match publishing::check(&context, &draft, caller.may_see_clients(&fleet)).await {
         Ok(prediction) => {
             let is_exact = api.group.inspect(ClusterState::has_change_level);
             Ok(findings::check_response(&prediction, is_exact, &query))

@@ -86,6 +86,9 @@ impl From<PublishError<Self>> for ApiError {
                     | AdmissionError::Declaration(_) => {
                         (StatusCode::UNPROCESSABLE_ENTITY, "bad-team")
                     }
+                    AdmissionError::UndeclaredLosses(_) => {
+                        (StatusCode::CONFLICT, "undeclared-loss")
+                    }
                     AdmissionError::NotComposable(_) => (StatusCode::CONFLICT, "team-state"),
                     AdmissionError::ComposedTooLarge(_) | AdmissionError::TeamTooLarge(_) => {
                         (StatusCode::PAYLOAD_TOO_LARGE, "document-too-large")

@@ -13,7 +13,10 @@ use crate::{
     http::{
         handlers::{
             sign_in::{providers::to_api_provider, settings},
-            staged::{enforcement::to_api_enforcement, judge, options::to_api_policy},
+            staged::{
+                declarations::stored_rule, enforcement::to_api_enforcement, judge,
+                options::to_api_policy,
+            },
             teams::to_api_grant,
         },
         to_api,
@@ -127,6 +130,7 @@ fn fleet_definition(state: &ClusterState, fleet: &FleetName) -> api::FleetDefini
             .teams(fleet)
             .map(|(name, team)| (name.clone(), to_api_grant(team)))
             .collect(),
+        declarations: Some(stored_rule(state, fleet)).filter(|rule| rule.required),
         judge: has_settings.then(|| judge::to_api_settings(&config.settings)),
         checks: checks
             .map(|(name, stored)| (name.clone(), check(stored)))

@@ -18,6 +18,7 @@ use super::{
     removals::removals,
     secrets::{self, SecretHandling},
 };
+use crate::http::handlers::staged::declarations;
 use crate::{
     external_check,
     http::{
@@ -118,6 +119,7 @@ fn place(resource: &ResourceKey) -> Vec<&str> {
         ResourceKey::Fleet(fleet) => vec!["fleets", fleet.as_str()],
         ResourceKey::Policy(fleet) => vec!["fleets", fleet.as_str(), "policy"],
         ResourceKey::Judge(fleet) => vec!["fleets", fleet.as_str(), "judge"],
+        ResourceKey::Declarations(fleet) => vec!["fleets", fleet.as_str(), "declarations"],
         ResourceKey::Check(fleet, name) => vec!["fleets", fleet.as_str(), "checks", name],
         ResourceKey::Objective(fleet, name) => vec!["fleets", fleet.as_str(), "objectives", name],
         ResourceKey::Enforcement(fleet) => vec!["fleets", fleet.as_str(), "enforcement"],
@@ -219,6 +221,10 @@ impl Planner<'_> {
                     by: by.into(),
                 });
             self.add(ResourceKey::Judge(fleet.clone()), command.map_err(detail))?;
+        }
+        if let Some(rule) = definition.declarations {
+            let command = declarations::set_command(fleet, rule, by);
+            self.add(ResourceKey::Declarations(fleet.clone()), Ok(command))?;
         }
         for (name, request) in &definition.checks {
             let command = check_command(fleet, name, request.clone(), by);

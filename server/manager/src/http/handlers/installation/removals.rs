@@ -5,6 +5,7 @@ use krakend_domain::{
     Command, FleetName, IdentityCommand, JudgeSettings, NotificationCommand, ResourceKey,
 };
 
+use crate::http::handlers::staged::declarations;
 use crate::http::{
     handlers::{
         configuration::parse_fleet_name,
@@ -121,6 +122,10 @@ fn removals_in_fleet(
             by: by.into(),
         };
         removals.push((ResourceKey::Judge(fleet.clone()), command));
+    }
+    if current.declarations.is_some() && desired.declarations.is_none() {
+        let command = declarations::set_command(fleet, api::DeclarationRule::default(), by);
+        removals.push((ResourceKey::Declarations(fleet.clone()), command));
     }
     for name in current.teams.keys() {
         if !desired.teams.contains_key(name) {

@@ -9,6 +9,7 @@ use axum::{
     response::Response,
 };
 use krakend_api as api;
+use krakend_domain::JUDGE_LEVEL;
 use krakend_domain::{
     Command, ExpectedFinding, JudgeOptions, JudgeSettings, PolicyError, ResourceKey, WatchTopic,
 };
@@ -33,7 +34,7 @@ const PPM_PER_POINT: f64 = 10_000.0;
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct JudgeOptionsQuery {
-    /// Expected findings, separated by commas, each `FINDING[:ENDPOINT]` as in a diff's `declarable`
+    /// Expected findings, separated by commas, each `FINDING[:ENDPOINT]` as in a diff's `declarable` and `consequences`
     expect: Option<String>,
     /// Endpoints to exclude in addition to the fleet's, separated by commas; see `JudgeSettings`
     exclude: Option<String>,
@@ -57,9 +58,13 @@ pub struct JudgeOptionsQuery {
 }
 
 impl JudgeOptionsQuery {
-    pub fn into_options(self) -> Result<JudgeOptions, ApiError> {
+    /// Drops the declarations of findings that the group's feature level does not have yet.
+    pub fn into_options(self, api: &ApiContext) -> Result<JudgeOptions, ApiError> {
+        let mut expected = parse_expectations(self.expect.as_deref())?;
+        let level = api.group.inspect(|state| state.meta().feature_level);
+        expected.retain(|finding| finding.kind.needs_level() <= level.max(JUDGE_LEVEL));
         let options = JudgeOptions {
-            expected: parse_expectations(self.expect.as_deref())?,
+            expected,
             settings: parse_settings(&api::JudgeSettings {
                 error_margin: self.error_margin,
                 client_error_margin: self.client_error_margin,

@@ -1,6 +1,7 @@
 //! Handlers that list, show, start and control staged rollouts.
 
 pub mod checks;
+pub mod declarations;
 pub mod enforcement;
 pub mod judge;
 pub mod options;
@@ -126,7 +127,7 @@ pub async fn begin(
     );
     let params: api::RolloutRequest =
         parse_json(&body, "{} or {\"gateway\": \"krakend\" | \"embedded\"}")?;
-    let judge_options = judge_options.into_options()?;
+    let judge_options = judge_options.into_options(&api)?;
     let options_fingerprint = options::fingerprint(&rollout_options, &judge_options);
     let fingerprint: [&[u8]; 4] = [
         b"POST rollout",
@@ -194,7 +195,7 @@ pub async fn apply_rollout_action(
     let caller = caller.with_override(rollout_options.override_reason.as_deref())?;
     let (rollout_options, judge_options) = (
         rollout_options.into_options(&caller)?,
-        judge_options.into_options()?,
+        judge_options.into_options(&api)?,
     );
     let accept = accept.accept.unwrap_or(false);
     let mut options_fingerprint = options::fingerprint(&rollout_options, &judge_options);

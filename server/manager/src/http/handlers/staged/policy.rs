@@ -11,13 +11,13 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    ClusterState, Command, FleetName, ResourceKey, RolloutChange, RolloutOptions, WatchTopic,
-    plan_batches,
+    ClusterState, Command, FleetName, ResourceKey, RolloutChange, RolloutOptions, USAGE_LEVEL,
+    WatchTopic, plan_batches,
 };
 
 use super::{
-    checks::to_api_check, enforcement::to_api_enforcement, judge::to_api_settings, options,
-    rollout_view,
+    checks::to_api_check, declarations::stored_rule, enforcement::to_api_enforcement,
+    judge::to_api_settings, options, rollout_view,
 };
 use crate::{
     http::{
@@ -55,6 +55,8 @@ fn fleet_policy(state: &ClusterState, fleet: &FleetName) -> api::FleetPolicy {
         judge: Some(to_api_settings(&judge.settings)),
         checks: checks.map(|(name, it)| to_api_check(name, it)).collect(),
         enforcement: state.enforcement(fleet).map(to_api_enforcement),
+        declarations: (state.meta().feature_level >= USAGE_LEVEL)
+            .then(|| stored_rule(state, fleet)),
         freeze: state.freeze(fleet).map(rollout_view::freeze),
         preview: plan.map(|plan| api::RolloutPreview {
             rules: options::to_api_rules(&plan.rules),

@@ -55,7 +55,7 @@ impl RequestTracker {
                     .sampler()
                     .begin_trace(head, client, BackendErrorSource::KrakendLog);
             match instance.and_then(|instance| instance.routes.as_ref()) {
-                Some(routes) => routes.begin_request(endpoint, head, trace),
+                Some(routes) => routes.begin_request(endpoint, head, client, trace),
                 None => statistics.begin_request(NO_ROUTE, head.method.as_str(), trace),
             }
         };

@@ -1,0 +1,79 @@
+//! A protection that a change takes away. No description quotes an option's value, which may be a secret.
+
+use serde_json::Value;
+
+use crate::protection::{listed_fields, losses, paired_backends};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProtectionLoss<'v> {
+    /// A namespace or a key, or one restricting option of it.
+    Setting {
+        name: &'v str,
+        option: Option<&'static str>,
+    },
+    /// An added option that admits more requests.
+    Lifted {
+        name: &'v str,
+        option: &'static str,
+    },
+    DeletedField(&'v str),
+    DeniedField(&'v str),
+}
+
+impl<'v> ProtectionLoss<'v> {
+    /// The losses of a service or an endpoint, and of its backends. Denied fields are named one by one, unless an `allow`
+    /// now hides them.
+    pub fn between(old: &'v Value, new: &'v Value) -> Vec<Self> {
+        let backends = paired_backends(old, new).into_iter();
+        let backends = backends.map(|(_, old, new)| (old, new));
+        let mut found = Vec::new();
+        for (old, new) in [(old, new)].into_iter().chain(backends) {
+            for loss in losses(old, new) {
+                let Self::Setting { name: "deny", .. } = loss else {
+                    found.push(loss);
+                    continue;
+                };
+                let allowed = listed_fields(new, "allow");
+                let root = |field: &'v str| field.split('.').next();
+                let exposed = listed_fields(old, "deny").into_iter().filter(|field| {
+                    allowed.is_empty() || allowed.iter().any(|other| root(other) == root(field))
+                });
+                found.extend(exposed.map(Self::DeniedField));
+            }
+        }
+        found
+    }
+
+    /// A noun phrase, such as `"roles" in "auth/validator" of endpoint GET /a`.
+    pub(crate) fn at(self, location: &str) -> String {
+        match self {
+            Self::Setting { name, option: None } => format!("{name:?} of {location}"),
+            Self::Setting {
+                name,
+                option: Some(option),
+            } => format!("{option:?} in {name:?} of {location}"),
+            Self::Lifted { name, option } => {
+                format!("the restriction that {option:?} in {name:?} lifts from {location}")
+            }
+            Self::DeletedField(field) => {
+                format!("the deletion of {field:?} in \"flatmap_filter\" of {location}")
+            }
+            Self::DeniedField(field) => format!("{field:?} in \"deny\" of {location}"),
+        }
+    }
+
+    /// Completes "GET /a …".
+    pub fn effect(self) -> String {
+        match self {
+            Self::Setting { name, option: None } => format!("loses {name:?}"),
+            Self::Setting {
+                name,
+                option: Some(option),
+            } => format!("loses {option:?} in {name:?}"),
+            Self::Lifted { name, option } => format!("admits more with {option:?} in {name:?}"),
+            Self::DeletedField(field) | Self::DeniedField(field) => {
+                format!("no longer hides {field:?}")
+            }
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Sorts the `Content-Type` of responses into the few classes that need different parsers.
+
+/// Append variants at the end: the position is part of a stored counter's id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MediaType {
+    Other,
+    Json,
+    Xml,
+    Html,
+    Text,
+    Yaml,
+}
+
+impl MediaType {
+    pub const ALL: [Self; 6] = [
+        Self::Other,
+        Self::Json,
+        Self::Xml,
+        Self::Html,
+        Self::Text,
+        Self::Yaml,
+    ];
+
+    pub fn of(content_type: &[u8]) -> Self {
+        if content_type.starts_with(b"application/json") {
+            return Self::Json;
+        }
+        let mut parts = content_type.split(|byte| *byte == b';');
+        let essence = parts.next().unwrap_or_default().trim_ascii();
+        let mut parts = essence.rsplit(|byte| matches!(byte, b'/' | b'+' | b'-'));
+        let format = parts.next().unwrap_or_default();
+        let known = [
+            ("json", Self::Json),
+            ("xml", Self::Xml),
+            ("html", Self::Html),
+            ("plain", Self::Text),
+            ("yaml", Self::Yaml),
+        ];
+        let mut known = known.into_iter();
+        let found = known.find(|(name, _)| format.eq_ignore_ascii_case(name.as_bytes()));
+        found.map_or(Self::Other, |(_, media_type)| media_type)
+    }
+
+    /// Completes "responses are …".
+    pub fn description(self) -> &'static str {
+        match self {
+            Self::Other => "of another media type",
+            Self::Json => "JSON",
+            Self::Xml => "XML",
+            Self::Html => "HTML",
+            Self::Text => "plain text",
+            Self::Yaml => "YAML",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parameters_case_and_vendor_names_do_not_change_the_class() {
+        for (content_type, expected) in [
+            ("application/json; charset=utf-8", MediaType::Json),
+            ("Application/Problem+JSON", MediaType::Json),
+            ("text/xml ;charset=x-json", MediaType::Xml),
+            ("application/x-yaml", MediaType::Yaml),
+            ("text/csv", MediaType::Other),
+            ("", MediaType::Other),
+        ] {
+            assert_eq!(MediaType::of(content_type.as_bytes()), expected);
+        }
+    }
+}
