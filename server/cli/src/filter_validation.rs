@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{api_path::percent_encode, client::ApiClient, fleet_lookup, hint::hint};
 
 /// The actions of the audit trail, as the group's state machine names them.
-const AUDIT_ACTIONS: [&str; 58] = [
+const AUDIT_ACTIONS: [&str; 59] = [
     "abort-rollout",
     "approve-rollout",
     "change-gateway",
