@@ -83,7 +83,7 @@ impl fmt::Display for RolloutReason {
                 calls,
             } => write!(
                 f,
-                "{subject}: the added host {host} failed {} of {} calls, while the other hosts work; is it mistyped?",
+                "{subject}: the added host {host} failed {} of {} calls, while other hosts work; is it mistyped?",
                 calls.count, calls.total
             ),
             Self::NotPrepared { node, text } => write!(f, "{} cannot take it: {text}", node.name),

@@ -151,7 +151,7 @@ impl GatewayBody {
         match frame {
             // The recorder changes this status to 504 if the timeout has expired.
             Some(Err(_)) => return recorder.set_status(StatusCode::BAD_GATEWAY),
-            Some(Ok(frame)) => recorder.add_bytes(frame.data_ref().map_or(0, Bytes::len)),
+            Some(Ok(frame)) => recorder.add_data(frame.data_ref().map_or(&[], |data| data)),
             None => {}
         }
         // The server may not poll again after the last frame: count now, before the client can see the end.

@@ -1,24 +1,29 @@
-//! Sorts the `Content-Type` of responses into the few classes that need different parsers.
+//! Sorts responses into the few classes that need different parsers.
 
 /// Append variants at the end: the position is part of a stored counter's id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MediaType {
     Other,
+    /// JSON that is compressed, or neither an object nor a list.
     Json,
     Xml,
     Html,
     Text,
     Yaml,
+    JsonObject,
+    JsonList,
 }
 
 impl MediaType {
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 8] = [
         Self::Other,
         Self::Json,
         Self::Xml,
         Self::Html,
         Self::Text,
         Self::Yaml,
+        Self::JsonObject,
+        Self::JsonList,
     ];
 
     pub fn of(content_type: &[u8]) -> Self {
@@ -41,6 +46,15 @@ impl MediaType {
         found.map_or(Self::Other, |(_, media_type)| media_type)
     }
 
+    /// Refines JSON by the beginning of its body.
+    pub fn with_body(self, start: &[u8]) -> Self {
+        match (self, start.trim_ascii_start().first()) {
+            (Self::Json, Some(b'{')) => Self::JsonObject,
+            (Self::Json, Some(b'[')) => Self::JsonList,
+            _ => self,
+        }
+    }
+
     /// Completes "responses are …".
     pub fn description(self) -> &'static str {
         match self {
@@ -50,6 +64,8 @@ impl MediaType {
             Self::Html => "HTML",
             Self::Text => "plain text",
             Self::Yaml => "YAML",
+            Self::JsonObject => "JSON objects",
+            Self::JsonList => "JSON lists",
         }
     }
 }
@@ -70,5 +86,13 @@ mod tests {
         ] {
             assert_eq!(MediaType::of(content_type.as_bytes()), expected);
         }
+    }
+
+    #[test]
+    fn only_json_is_refined_by_its_body() {
+        assert_eq!(MediaType::Json.with_body(b"\n [1]"), MediaType::JsonList);
+        assert_eq!(MediaType::Json.with_body(b"{}"), MediaType::JsonObject);
+        assert_eq!(MediaType::Json.with_body(b"\x1f\x8b"), MediaType::Json);
+        assert_eq!(MediaType::Text.with_body(b"[INFO]"), MediaType::Text);
     }
 }

@@ -108,3 +108,36 @@ pub fn empty_sample() -> StatisticsSample {
         restarts: 0,
     }
 }
+
+/// Adds the requests and calls of `part`, with one row for each endpoint and backend, as a node reports them.
+pub fn add_sample(sample: &mut StatisticsSample, part: &StatisticsSample) {
+    for endpoint in &part.endpoints {
+        let mut rows = sample.endpoints.iter_mut();
+        let Some(row) =
+            rows.find(|row| row.endpoint == endpoint.endpoint && row.method == endpoint.method)
+        else {
+            sample.endpoints.push(endpoint.clone());
+            continue;
+        };
+        row.latency.merge(&endpoint.latency);
+        for (code, count) in &endpoint.status {
+            match row.status.iter_mut().find(|(known, _)| known == code) {
+                Some((_, sum)) => *sum += count,
+                None => row.status.push((*code, *count)),
+            }
+        }
+    }
+    for backend in &part.backends {
+        let mut rows = sample.backends.iter_mut();
+        let Some(row) =
+            rows.find(|row| row.host == backend.host && row.url_pattern == backend.url_pattern)
+        else {
+            sample.backends.push(backend.clone());
+            continue;
+        };
+        row.calls += backend.calls;
+        row.errors += backend.errors;
+        row.timeouts += backend.timeouts;
+        row.latency.merge(&backend.latency);
+    }
+}

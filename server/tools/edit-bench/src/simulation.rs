@@ -13,7 +13,7 @@ use serde::Serialize;
 use uuid::Uuid;
 
 use crate::publisher::Publisher;
-use crate::recording::{Recording, empty_sample};
+use crate::recording::{Recording, add_sample, empty_sample};
 
 const NODES: u128 = 3;
 const SAMPLE_MS: u64 = 10_000;
@@ -171,8 +171,7 @@ impl<'r> EditSimulation<'r> {
                 let visits = &version.recording[self.random.weighted(self.rates)];
                 let visit = &visits[self.random.between(0, visits.len() - 1)];
                 for part in &visit.samples {
-                    sample.endpoints.extend_from_slice(&part.endpoints);
-                    sample.backends.extend_from_slice(&part.backends);
+                    add_sample(&mut sample, part);
                 }
                 for report in &visit.inputs {
                     let add = |sum: &mut InputReport| {

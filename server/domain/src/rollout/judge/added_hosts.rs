@@ -1,5 +1,5 @@
-//! Detects a host that the change adds and that does not work. The gateway gives its turns to the backend's other hosts, so no
-//! client notices it, and the backend's failure rate may not rise.
+//! Detects a host that the change adds and that does not work. The gateway gives its turns to the backend's other hosts, so the
+//! backend's failure rate may not rise. And a rare endpoint has too few requests for a comparison of rates.
 
 use std::collections::BTreeSet;
 
@@ -10,9 +10,7 @@ use super::target::JudgeTarget;
 use super::{FindingCollector, JudgeInput};
 use crate::rollout::{EVIDENCE_LEVEL, RequestRatio, RolloutReason};
 
-/// This many calls to a host that fails them extend the window.
-const MIN_SUSPECT_CALLS: u64 = 2;
-/// This many suffice for a finding when the window cannot be extended further.
+/// This many calls suffice for a finding when the window cannot be extended further.
 const MIN_FINAL_CALLS: u64 = 3;
 
 pub(super) fn check(
@@ -30,7 +28,10 @@ pub(super) fn check(
         let callers = callers.map(|(path, method)| input.impact.for_endpoint(path, method));
         let callers = Vec::from_iter(callers.filter(|caller| caller.backends_changed));
         let by_host = backend.statistics.new_by_host(&failed_calls);
-        if callers.is_empty() || !by_host.values().any(is_working) {
+        let on_old_nodes = backend.statistics.series(&failed_calls).old_total();
+        let replaces_working_host =
+            on_old_nodes.total >= MIN_FINAL_CALLS && on_old_nodes.fraction() < 1.0 - BROKEN_SHARE;
+        if callers.is_empty() || !(replaces_working_host || by_host.values().any(is_working)) {
             continue;
         }
         for (host, calls) in by_host {
@@ -68,9 +69,9 @@ pub(super) fn has_working_former_host(input: &JudgeInput<'_>, backend: &JudgeTar
     calls.total > 0 && calls.fraction() <= input.options.settings.error_margin()
 }
 
-/// The finding waits for the window's end, because it hurts no client and the host may be starting.
+/// The finding waits for the window's end, because the host may be starting. Failures that many clients see have their own test.
 fn certainty(input: &JudgeInput<'_>, calls: RequestRatio) -> Option<FindingCertainty> {
-    if calls.total < MIN_SUSPECT_CALLS || calls.fraction() < BROKEN_SHARE {
+    if calls.total == 0 || calls.fraction() < BROKEN_SHARE {
         return None;
     }
     let has_window_ended = input.until_ms - input.since_ms >= input.rollout.rules.verify_ms;

@@ -86,21 +86,20 @@ pub(super) fn check_redirects(
     redirects.check(input, endpoints, findings);
 }
 
-/// The shares are of the responses with a known media type, so a node that reports none is no baseline.
+/// The shares are of the responses with a known media type, so a node that reports none is no baseline. Likewise, a list is
+/// compared only with JSON of a known shape.
 pub(super) fn check_content(
     input: &JudgeInput<'_>,
     endpoints: &[JudgeTarget<'_>],
     findings: &mut FindingCollector,
 ) {
-    let codes = MediaType::ALL.map(EndpointSample::media_type_code);
-    let descriptions = MediaType::ALL.map(MediaType::description);
-    let empty = [(EndpointSample::EMPTY, "empty")].into_iter();
-    for (code, description) in empty.chain(codes.into_iter().zip(descriptions)) {
+    let mut check = |description: &str, counted: &[u16], among: &[u16]| {
         let content = ResponseShare {
             kind: FindingKind::Content,
             metric: &|series| {
-                let total = codes.iter().map(|code| counter(series, *code)).sum();
-                let count = counter(series, code).min(total);
+                let sum = |codes: &[u16]| codes.iter().map(|code| counter(series, *code)).sum();
+                let total: u64 = sum(among);
+                let count = sum(counted).min(total);
                 RequestRatio { count, total }
             },
             reason: &|subject, found| RolloutReason::Content {
@@ -111,6 +110,18 @@ pub(super) fn check_content(
             },
         };
         content.check(input, endpoints, findings);
+    };
+    let all = MediaType::ALL.map(EndpointSample::media_type_code);
+    let json = [MediaType::Json, MediaType::JsonObject, MediaType::JsonList];
+    let json = json.map(EndpointSample::media_type_code);
+    check("empty", &[EndpointSample::EMPTY], &all);
+    for (media_type, code) in MediaType::ALL.into_iter().zip(all) {
+        let description = media_type.description();
+        match media_type {
+            MediaType::Json => check(description, &json, &all),
+            MediaType::JsonObject | MediaType::JsonList => check(description, &[code], &json[1..]),
+            _ => check(description, &[code], &all),
+        }
     }
 }
 

@@ -94,3 +94,23 @@ fn a_late_host_does_not_count_against_a_backend_whose_failures_clients_do_not_se
     run(&mut fleet, 300, &with_host("http://new", 100, 0));
     assert_eq!(fleet.rollout().phase, RolloutPhase::Complete);
 }
+
+#[test]
+fn three_failed_calls_suffice_against_a_host_that_replaces_a_working_one() {
+    let mut fleet = started_fleet();
+    let calling = |calls| TestTraffic {
+        backend_calls: Some(0),
+        ..with_host("http://new", calls, calls)
+    };
+    for _ in 0..3 {
+        run(&mut fleet, 10, &calling(1));
+        run(&mut fleet, 60, &calling(0));
+    }
+    run(&mut fleet, 60, &calling(0));
+    assert!(
+        fleet.reason().contains("failed 3 of 3 calls"),
+        "{}",
+        fleet.reason()
+    );
+    assert_eq!(fleet.serving(), [1; 3]);
+}

@@ -20,7 +20,7 @@ fn responding(media_type: MediaType, empty: u64) -> TestTraffic {
 }
 
 fn usual() -> TestTraffic {
-    responding(MediaType::Json, 5)
+    responding(MediaType::JsonList, 5)
 }
 
 fn without_users() -> TestTraffic {
@@ -49,11 +49,16 @@ fn outcome(users: [bool; 2], with_change: &TestTraffic, options: JudgeOptions) -
 fn changed_responses_and_missing_requests_fail_a_changed_endpoint_unless_declared() {
     for (traffic, reason, declaration) in [
         (
-            responding(MediaType::Json, 100),
+            responding(MediaType::JsonList, 100),
             "are empty",
             "content:/users",
         ),
         (responding(MediaType::Html, 5), "are HTML", "content:/users"),
+        (
+            responding(MediaType::JsonObject, 5),
+            "are JSON objects",
+            "content:/users",
+        ),
         (without_users(), "requests", "missing-requests:/users"),
     ] {
         let failed = outcome(CHANGED, &traffic, JudgeOptions::default());
@@ -70,6 +75,16 @@ fn changed_responses_and_missing_requests_fail_a_changed_endpoint_unless_declare
             assert_eq!(passed.serving(), [2; 3], "{}", passed.reason());
         }
     }
+}
+
+#[test]
+fn a_list_that_becomes_compressed_is_no_finding() {
+    let fleet = outcome(
+        CHANGED,
+        &responding(MediaType::Json, 5),
+        JudgeOptions::default(),
+    );
+    assert_eq!(fleet.serving(), [2; 3], "{}", fleet.reason());
 }
 
 #[test]

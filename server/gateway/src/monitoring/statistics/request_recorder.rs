@@ -130,6 +130,14 @@ impl RequestRecorder {
         }
     }
 
+    /// Records the next part of the response's body.
+    pub fn add_data(&mut self, data: &[u8]) {
+        if self.bytes_sent == 0 {
+            self.media_type = self.media_type.with_body(data);
+        }
+        self.add_bytes(data.len());
+    }
+
     /// Adds bytes of the response's body.
     pub fn add_bytes(&mut self, bytes: usize) {
         self.bytes_sent += bytes as u64;

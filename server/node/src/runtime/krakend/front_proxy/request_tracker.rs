@@ -234,10 +234,11 @@ impl Body for TrackedBody {
             self.tracker.check_timeout();
         }
         if let Poll::Ready(Some(Ok(frame))) = &polled {
-            let bytes = frame.data_ref().map_or(0, Bytes::len);
-            self.tracker.add_bytes(bytes);
-            self.capture = (self.capture.take())
-                .and_then(|it| it.append(frame.data_ref().map_or(&[][..], |data| data)));
+            let data = frame.data_ref().map_or(&[][..], |data| data);
+            if let Some(recorder) = &mut self.tracker.recorder {
+                recorder.add_data(data);
+            }
+            self.capture = self.capture.take().and_then(|capture| capture.append(data));
         }
         // Count the request before the last byte is sent, so that it is in the statistics once the client has read the response.
         let is_finished =
