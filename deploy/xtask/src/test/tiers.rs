@@ -73,7 +73,10 @@ pub static SELECTIONS: &[(&str, QuickSelection)] = &[
     ),
     ("krakend-gateway::differential", Only(&[])),
     ("krakend-template::differential", Only(&[])),
-    ("krakend-judge-bench::short_run", Except(&["few_harmless"])),
+    (
+        "krakend-judge-bench::short_run",
+        Except(&["few_harmless", "special_cases"]),
+    ),
     (
         "krakend-alerting",
         Except(&[

@@ -13,7 +13,7 @@ pub use cluster::{SimulatedCluster, bootstrap};
 pub use random::SeededRng;
 pub use report::JudgeBenchReport;
 use scenario::RolloutScenario;
-use simulation::{ScenarioOutcome, simulate};
+use simulation::{RolloutEnding, ScenarioOutcome, simulate};
 
 /// Which rollouts to run.
 #[derive(Clone, Copy, Debug, clap::Args)]
@@ -38,6 +38,17 @@ pub fn measure(options: JudgeBenchOptions) -> JudgeBenchReport {
         let harmless = harmless.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         JudgeBenchReport::new(options.seed, &harmless, &bad)
     })
+}
+
+/// Whether the harmless version of this seed completes, or its bad version is rolled back.
+pub fn is_judged_rightly(seed: u64, is_bad: bool) -> bool {
+    let ending = simulate(&RolloutScenario::draw(seed, is_bad)).ending;
+    ending
+        == if is_bad {
+            RolloutEnding::RolledBack
+        } else {
+            RolloutEnding::Completed
+        }
 }
 
 /// Bad versions are drawn until enough of them are severe.

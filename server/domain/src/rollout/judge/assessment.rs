@@ -33,9 +33,6 @@ const UNKNOWN_NODE_ODDS: f64 = 2.5;
 /// A baseline can veto a finding by showing a similar failure rate, but only if it has enough requests: the suspected increase in
 /// the failure rate must amount to at least this many failures in that baseline.
 const INFORMATIVE_EXCESS: f64 = 10.0;
-/// Even a small sample of pre-switch traffic vetoes a finding if it fits the switched nodes' current failure rate better than the
-/// baseline rate, by this log-likelihood ratio.
-const VETO_LOG_RATIO: f64 = 2.0;
 /// The z-score at which the failure rate in the last minutes before the switch counts as higher than in the earlier minutes. Only
 /// those last minutes are then used as the pre-switch baseline.
 const SHIFT_Z: f64 = 3.0;
@@ -70,9 +67,6 @@ pub(super) struct RatioTimeSeries {
     pub latest_past: RequestRatio,
     /// The old nodes' failure rate before the latest batch switched.
     pub peers_past: RequestRatio,
-    /// Excludes this series from sums over several endpoints or backends. Set if this series still has pre-switch data while other
-    /// series have dropped theirs, because its data alone would then be the baseline of the whole sum.
-    pub skip_pooling: bool,
 }
 
 /// How far the switched nodes' failure rate must exceed the baseline to become a finding.
@@ -147,9 +141,6 @@ impl RatioTimeSeries {
     }
 
     pub fn add(&mut self, other: &Self) {
-        if other.skip_pooling {
-            return;
-        }
         self.intervals
             .resize(other.intervals.len(), OldAndNewRatio::default());
         for (sum, more) in self.intervals.iter_mut().zip(&other.intervals) {
@@ -179,18 +170,12 @@ impl RatioTimeSeries {
     }
 
     /// Whether failing clients that moved between nodes explain the switched nodes' extra failures: the old nodes now have many
-    /// fewer failures, or the failures existed before this batch switched.
+    /// fewer failures.
     fn have_clients_moved(&self, overall: &SignificanceTest) -> bool {
         let old = self.old_total();
         let lost = -old.excess_over(self.peers_past);
         let excess = overall.new.excess_over(overall.baseline);
-        let had_cases = |before: RequestRatio| {
-            before.z_score(overall.baseline) >= INCIDENT_Z
-                && before.fraction() >= overall.baseline.fraction().midpoint(overall.new.fraction())
-        };
         (self.peers_past.z_score(old) >= SUPPORTING_Z && lost >= excess / 4.0)
-            || (old.total < MIN_BASELINE && had_cases(self.peers_past))
-            || had_cases(self.latest_past)
             || self.is_within_node_spread(overall)
     }
 
@@ -203,12 +188,6 @@ impl RatioTimeSeries {
         self.latest_past.total == 0
             && peers.z_score(borrowed) >= INCIDENT_Z
             && increase <= 2.0 * (peers.fraction() - borrowed.fraction())
-    }
-
-    /// Whether the old nodes' failure rate is much higher now than before the latest batch switched.
-    fn has_current_incident(&self) -> bool {
-        let (old, peers) = (self.old_total(), self.peers_past);
-        old.has_odds_ratio(4.0, peers) && old.z_score(peers) >= INCIDENT_Z
     }
 
     /// The switched nodes' failure rate in the minutes leading up to their switch.
@@ -319,11 +298,8 @@ impl RatioTimeSeries {
             SignificanceTest::new(&rest, past, threshold).is_some_and(|it| it.unadjusted_z >= z)
         };
         let is_large = overall.new.fraction() >= overall.baseline.fraction() + GROSS_INCREASE;
-        let is_gross = threshold.is_touched
-            && threshold.starts_at_switch
-            && began_with_switch
-            && is_large
-            && !self.has_current_incident();
+        let is_gross =
+            threshold.is_touched && threshold.starts_at_switch && began_with_switch && is_large;
         let is_ongoing = is_high(&self.recent());
         // A baseline with few requests caps the z-score, however many requests fail now. So the final test accepts a lower
         // z-score for an obvious regression.
@@ -431,10 +407,7 @@ impl SignificanceTest {
         } else {
             odds * UNTOUCHED_ODDS
         };
-        let is_as_before = !new.has_odds_ratio(threshold.odds, before)
-            && before.log_likelihood_ratio(new, baseline) >= VETO_LOG_RATIO;
         let is_large = new.has_odds_ratio(odds, baseline)
-            && !is_as_before
             && new.fraction() >= threshold.floor.max(baseline.fraction() + threshold.margin);
         let reference = if agree { old + before } else { baseline };
         // The increase in failures need not be fully significant against each baseline alone, but a confirmation needs
@@ -442,10 +415,7 @@ impl SignificanceTest {
         let allowance = CONFIRMED_Z - SUPPORTING_Z;
         let supports = vetoes.iter().map(|it| new.z_score(*it) + allowance);
         let unadjusted_z = supports.fold(new.z_score(reference), f64::min);
-        let mut spread = dispersion(intervals.iter().map(|it| it.new));
-        if old.total < MIN_BASELINE {
-            spread = spread.max(dispersion(past.iter().copied()));
-        }
+        let spread = dispersion(intervals.iter().map(|it| it.new));
         is_large.then_some(Self {
             new,
             baseline,

@@ -8,7 +8,7 @@ use super::statistics::{LatencyDistributions, RatioMetric, cache_misses, merged}
 use super::statuses::{failed_calls, server_errors};
 use super::target::JudgeTarget;
 use super::{FindingCollector, JudgeInput};
-use crate::rollout::{FindingKind, FindingSubject, JUDGE_LEVEL, RequestRatio, RolloutReason};
+use crate::rollout::{FindingSubject, JUDGE_LEVEL, RequestRatio, RolloutReason};
 use crate::series::{MergedSeries, PackedSeries};
 
 /// The percentiles to compare. The lower ones find a slowdown that a heavy tail or a small sample hides from the p99.
@@ -44,9 +44,6 @@ pub(super) fn check(
     findings: &mut FindingCollector,
 ) {
     let repaired_backends = repaired_backends(backends);
-    let mut pooled = PERCENTILES.map(|_| RatioTimeSeries::default());
-    let (mut all_new, mut all_old, mut pooled_targets) =
-        (MergedSeries::default(), MergedSeries::default(), 0);
     for target in targets {
         let (impact, latencies) = (&target.impact, target.statistics.latencies());
         let has_control = latencies.old.latency_count() >= MIN_BASELINE;
@@ -56,19 +53,12 @@ pub(super) fn check(
             continue;
         }
         let repaired = repaired_requests(target, &repaired_backends);
-        let is_expected = target.is_expected(input, FindingKind::Slow);
-        let is_pooled = impact.is_changed && !is_expected && repaired.is_none();
         let mut found = Vec::new();
-        for (percentile, pooled) in PERCENTILES.into_iter().zip(&mut pooled) {
+        for percentile in PERCENTILES {
             let Some(mut it) = measure(input, target, &latencies, percentile) else {
                 continue;
             };
             if let Some(repaired) = repaired {
-                // If the change repairs many requests, skip the p50 and p90, because fast error responses made them artificially
-                // low in the baseline.
-                if percentile < 99 && repaired >= MAX_SUCCESS_INCREASE {
-                    continue;
-                }
                 it.floor += repaired + repaired.min(MAX_REPAIR_ALLOWANCE);
             }
             if let Some(difference) = assess(&it.series, it.floor, impact.is_changed, findings) {
@@ -80,32 +70,9 @@ pub(super) fn check(
                 );
                 found.push((reason, difference.certainty));
             }
-            if is_pooled && it.floor <= tail_share(percentile) {
-                pooled.add(&it.series);
-            }
         }
         if let Some((reason, certainty)) = found.into_iter().rev().max_by_key(|it| it.1) {
             findings.add(reason, certainty);
-        }
-        if is_pooled {
-            all_new.merge(&latencies.new);
-            all_old.merge(if has_control {
-                &latencies.old
-            } else {
-                &latencies.past
-            });
-            pooled_targets += 1;
-        }
-    }
-    for (percentile, series) in PERCENTILES.into_iter().zip(&pooled) {
-        let found =
-            assess(series, tail_share(percentile), true, findings).filter(|_| pooled_targets > 1);
-        let quantile = |it: &MergedSeries| it.quantile(f64::from(percentile) / 100.0);
-        if let (Some(found), Some(new_ms), Some(old_ms)) =
-            (found, quantile(&all_new), quantile(&all_old))
-        {
-            let subject = FindingSubject::AllEndpoints;
-            findings.add(reason(subject, percentile, new_ms, old_ms), found.certainty);
         }
     }
 }
@@ -186,19 +153,11 @@ fn measure(
         return None;
     }
     let level = f64::from(percentile) / 100.0;
-    // If several nodes have switched, compare their p50 and p90 with a higher quantile of the baseline. The nodes may span two
-    // zones, and a small shift of traffic then moves their median from one zone's latency to the other's.
-    let is_mixed = input.new_nodes.len() > 1 && percentile < 99;
-    let baseline_level = if is_mixed {
-        1.0 - (1.0 - level) / 4.0
-    } else {
-        level
-    };
     let baseline_of = |it: &MergedSeries| {
         if target.impact.has_cache {
             miss_latency_ms(it)
         } else {
-            it.quantile(baseline_level)
+            it.quantile(level)
         }
     };
     let exceeding = |baseline_ms: f64| {

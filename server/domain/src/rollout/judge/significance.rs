@@ -34,17 +34,6 @@ impl RequestRatio {
         own > other && own * (1.0 - other) >= ratio * other * (1.0 - own)
     }
 
-    /// The log-likelihood ratio of observing `self` at the rate of `first` versus the rate of `second`. Positive if `first` fits
-    /// better.
-    pub(super) fn log_likelihood_ratio(self, first: Self, second: Self) -> f64 {
-        let [first, second] = [first, second].map(|it| {
-            // Add 0.5 to both outcomes, so that the rate is never 0 or 1 and the logarithms stay finite.
-            let rate = (it.count as f64 + 0.5) / (it.total as f64 + 1.0);
-            self.count as f64 * rate.ln() + (self.total - self.count) as f64 * (1.0 - rate).ln()
-        });
-        first - second
-    }
-
     /// By how many standard deviations this proportion of requests exceeds `baseline`, or 0 if it does not.
     pub(super) fn z_score(self, baseline: Self) -> f64 {
         if self.total == 0 || baseline.total == 0 {

@@ -188,7 +188,6 @@ impl<'a> JudgeTargetStatistics<'a> {
             past: self.past.iter().map(|it| share(it)).collect(),
             latest_past: share(&self.switched_past),
             peers_past: share(&self.fleet_past) - share(&self.switched_past),
-            skip_pooling: self.spans_versions,
         };
         // Pre-switch data that includes older versions only shows how nodes differ. Drop it unless the switched nodes were worse
         // than the rest, because an older version may have caused failures that all nodes had.

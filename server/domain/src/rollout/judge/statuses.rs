@@ -10,9 +10,6 @@ use crate::rollout::{FindingKind, FindingSubject, JUDGE_LEVEL, RequestRatio, Rol
 use crate::series::PackedSeries;
 
 pub(super) const ERROR_ODDS: f64 = 1.5;
-/// Replaces `ERROR_ODDS` when there are no old nodes to compare with. It is higher because backend error rates vary over time,
-/// and no control group shows by how much.
-const UNCONTROLLED_ERROR_ODDS: f64 = 1.8;
 pub(super) const CLIENT_ERROR_ODDS: f64 = 1.8;
 /// An access check or rate limit counts as lost when its 401, 403 or 429 responses fall to about a fifth of the baseline.
 const GONE_ODDS: f64 = 5.0;
@@ -72,12 +69,8 @@ pub(super) fn check_errors<'t, 'a: 't>(
     pool: FindingSubject,
     findings: &mut FindingCollector,
 ) {
-    let threshold = |series: &RatioTimeSeries, is_touched, floor| FindingThreshold {
-        odds: if series.old_total().total >= MIN_BASELINE {
-            ERROR_ODDS
-        } else {
-            UNCONTROLLED_ERROR_ODDS
-        },
+    let threshold = |is_touched, floor| FindingThreshold {
+        odds: ERROR_ODDS,
         margin: input.options.settings.error_margin(),
         floor,
         is_touched,
@@ -105,7 +98,7 @@ pub(super) fn check_errors<'t, 'a: 't>(
         let (new, old) = (series.new_total(), baseline(&series));
         let is_expected = target.is_expected(input, FindingKind::Errors);
         let has_control = series.old_total().total >= MIN_BASELINE;
-        let mut threshold = threshold(&series, impact.is_changed, cold_cache_floor(target, metric));
+        let mut threshold = threshold(impact.is_changed, cold_cache_floor(target, metric));
         let repaired = repaired_client_errors(target);
         threshold.margin += repaired.unwrap_or(0.0);
         if let Some(found) = series.assess(threshold, findings.context) {
@@ -149,7 +142,7 @@ pub(super) fn check_errors<'t, 'a: 't>(
             pooled_targets += 1;
         }
     }
-    let found = pooled.assess(threshold(&pooled, true, 0.0), findings.context);
+    let found = pooled.assess(threshold(true, 0.0), findings.context);
     if let Some(found) = found.filter(|_| pooled_targets > 1) {
         let (subject, new, old) = (pool.clone(), found.new, found.baseline);
         findings.add(RolloutReason::Errors { subject, new, old }, found.certainty);

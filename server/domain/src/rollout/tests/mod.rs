@@ -17,6 +17,7 @@ mod properties;
 mod renewals;
 mod serving;
 mod shared_backends;
+mod special_cases;
 mod team_queue;
 mod team_rollbacks;
 mod traffic;

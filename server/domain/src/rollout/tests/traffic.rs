@@ -7,6 +7,8 @@ use crate::{BackendSample, EndpointSample, LatencySketch, Millis, StatisticsSamp
 #[derive(Clone, Debug)]
 pub struct TestTraffic {
     pub responses: Vec<(&'static str, u16, u64, f64)>,
+    /// The number of `OPTIONS` requests for `/users`.
+    pub preflights: u64,
     pub backend: &'static str,
     /// The number of backend calls. `None` means one per request.
     pub backend_calls: Option<u64>,
@@ -43,6 +45,7 @@ impl TestTraffic {
                 .iter()
                 .map(|it| (it.0, it.1, it.2, 10.0))
                 .collect(),
+            preflights: 0,
             backend: "/stock",
             backend_calls: None,
             backend_errors: 0,
@@ -65,6 +68,15 @@ impl TestTraffic {
                 latency,
             }
         });
+        let mut endpoints = Vec::from_iter(endpoints);
+        if self.preflights > 0 {
+            endpoints.push(EndpointSample {
+                endpoint: "/users".into(),
+                method: "OPTIONS".into(),
+                status: vec![(204, self.preflights)],
+                latency: LatencySketch::default(),
+            });
+        }
         let calls = (self.backend_calls).unwrap_or(self.responses.iter().map(|it| it.2).sum());
         let backend_latency = |calls| {
             let mut latency = LatencySketch::default();
@@ -95,7 +107,7 @@ impl TestTraffic {
             seq: start_ms / SAMPLE_MS,
             start_ms,
             end_ms: start_ms + SAMPLE_MS,
-            endpoints: endpoints.collect(),
+            endpoints,
             backends: backends.chain(extra).collect(),
             connections: 1,
             memory_bytes: self.memory_mib << 20,
