@@ -112,3 +112,32 @@ async fn a_team_declares_its_own_lost_protection_and_cannot_lift_the_rule() -> R
     team.publish(&fleet, &denying("emial"), flags, 0).await?;
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_queued_change_is_compared_again_when_it_starts() -> Result<()> {
+    let fleet = TestFleet::start(1).await?;
+    fleet.group.wait_for_newest_level().await?;
+    let team = TestTeam::add(&fleet, "orders").await?;
+    fleet
+        .run(
+            "fleets policy --canary 1 --verify 1s --when-quiet proceed --require-declarations",
+            0,
+        )
+        .await?;
+    fleet.run("fleets enforce --second-person", 0).await?;
+    team.publish(&fleet, &[endpoint("/orders/export", "/users/1")], "", 0)
+        .await?;
+
+    let mut wider = endpoint("/{service}/export", "/users/1");
+    wider["extra_config"] = json!({"qos/ratelimit/router": {"max_rate": 5}});
+    let mut document = fleet.document("limited");
+    document["endpoints"] = json!([wider]);
+    fleet
+        .publish(&document, "--now --reason limit --override limit --wait", 0)
+        .await?;
+
+    fleet.run("queue approve 1", 0).await?;
+    let failed = fleet.run("queue wait 1", 3).await?;
+    assert_contains(&failed, &["--expect 'lost-protection:GET /orders/export'"]);
+    Ok(())
+}

@@ -32,7 +32,7 @@ async fn an_intended_change_is_shown_and_goes_through_once_it_is_declared_or_acc
     let mut open = fleet.document("open");
     open["endpoints"][1]["extra_config"] = json!({});
     let output = fleet.publish(&open, "--wait", 3).await?;
-    let advice = "GET /admin loses auth/validator: --expect 'rejections-gone:GET /admin'";
+    let advice = r#"GET /admin loses "auth/validator": --expect 'lost-protection:GET /admin'"#;
     ensure!(
         output.contains(advice) && output.contains("retry --accept"),
         "{output}"

@@ -1,13 +1,16 @@
 //! Refuses a publication that takes a protection or an input in use away without declaring that, if the fleet's policy says so.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use bytes::Bytes;
 use krakend_domain::{
-    ChangeRequest, ChangeStatus, ClusterState, Decision, ExpectedFinding, FindingKind, FleetName,
-    JudgeOptions, Owner,
+    Change, ChangeId, ChangeKind, ChangeRequest, ChangeStatus, ClusterState, Decision,
+    ExpectedFinding, FindingKind, FleetName, JudgeOptions, Owner,
 };
 use krakend_gateway::{ConfigReport, Finding, FindingSeverity};
 
-use crate::diff::{self, Consequence, FleetUsage, NormalizedDocument};
+use crate::diff::{self, Consequence, ConsequenceKind, FleetUsage, NormalizedDocument};
 use crate::document::parse_text;
 use crate::submission::Submission;
 use crate::{AdmissionContext, ComposeError, FleetComposer, PublishError};
@@ -54,8 +57,8 @@ pub async fn consequences<C: AdmissionContext>(
             }
             None => composer.document(serving)?,
         };
-        let old = NormalizedDocument::new(parse_text(&old)?);
-        let new = NormalizedDocument::new(parse_text(&document)?);
+        let old = NormalizedDocument::with_defaults(parse_text(&old)?);
+        let new = NormalizedDocument::with_defaults(parse_text(&document)?);
         let usage = FleetUsage {
             state: &composer.state,
             fleet: &composer.fleet,
@@ -96,14 +99,59 @@ pub fn undeclared(
     served.dedup();
     let age = served.iter().position(|part| *part == request.digests.part);
     let is_way_back = |kind| age.is_some_and(|age| age <= 1 || kind == FindingKind::LostInput);
+    let declared = declarations(&request.judge, consequences);
     let undeclared = consequences.iter().filter(|consequence| {
-        consequence
-            .declaration
-            .as_ref()
-            .is_some_and(|needed| !is_way_back(needed.kind) && !is_declared(&request.judge, needed))
+        consequence.declaration.as_ref().is_some_and(|needed| {
+            !is_way_back(needed.kind) && !declared.iter().any(|known| known.covers(needed))
+        })
     });
     let undeclared = Vec::from_iter(undeclared.cloned());
     (!undeclared.is_empty()).then_some(UndeclaredLosses(undeclared))
+}
+
+/// Finds a queued change that would lose a protection without declaring it, because others have changed the fleet since it was
+/// submitted. `document` is the version that is composed of the members.
+pub async fn find_undeclared_member<C: AdmissionContext>(
+    context: &C,
+    composer: &FleetComposer,
+    members: &[Arc<Change>],
+    document: &Bytes,
+) -> Result<Option<(ChangeId, UndeclaredLosses)>, PublishError<C::Error>> {
+    let FleetComposer { state, fleet } = composer;
+    if !state.requires_declarations(fleet) {
+        return Ok(None);
+    }
+    let mut lost = consequences(
+        context,
+        composer.clone(),
+        Owner::Platform,
+        document.clone(),
+        false,
+    )
+    .await?;
+    lost.retain(|loss| loss.kind == ConsequenceKind::LostProtection);
+    for member in members {
+        let request = &member.request;
+        if !matches!(request.kind, ChangeKind::Publish(_))
+            || request.options.urgent.is_some()
+            || member.submitter.override_reason.is_some()
+        {
+            continue;
+        }
+        let is_own = |loss: &&Consequence| {
+            let endpoint = loss
+                .declaration
+                .as_ref()
+                .and_then(|needed| needed.endpoint.as_ref());
+            let team = endpoint.and_then(|endpoint| state.team_of_path(fleet, &endpoint.path));
+            members.len() == 1 || team.map(String::as_str) == member.owner().team()
+        };
+        let own = Vec::from_iter(lost.iter().filter(is_own).cloned());
+        if let Some(losses) = undeclared(state, fleet, request, &own) {
+            return Ok(Some((member.id, losses)));
+        }
+    }
+    Ok(None)
 }
 
 pub fn to_warnings(
@@ -116,19 +164,101 @@ pub fn to_warnings(
     let refused = undeclared
         .iter()
         .map(|loss| warning("undeclared-loss", loss.with_flag()));
-    let others = consequences
-        .iter()
-        .take(MAX_WARNINGS)
-        .filter(|found| !undeclared.contains(found));
+    let is_refused = |found: &&Consequence| undeclared.contains(found);
+    let listed = consequences.iter().take(MAX_WARNINGS);
+    let others = listed.filter(|found| !is_refused(found));
     let others = others.map(|found| warning(found.kind.name(), found.description.clone()));
-    ConfigReport::from_findings(refused.chain(others).take(MAX_WARNINGS).collect())
+    let mut warnings = Vec::from_iter(refused.chain(others).take(MAX_WARNINGS - 1));
+    if let Some(last) = consequences
+        .last()
+        .filter(|_| consequences.len() > warnings.len())
+    {
+        let more = consequences.len() - warnings.len();
+        let message = format!(
+            "and {more} more, which `config diff --file` lists; a declaration may end with `*`"
+        );
+        warnings.push(warning(last.kind.name(), message));
+    }
+    ConfigReport::from_findings(warnings)
 }
 
-/// A declaration for the service must not excuse the losses of every endpoint.
-fn is_declared(options: &JudgeOptions, needed: &ExpectedFinding) -> bool {
-    let Some(endpoint) = &needed.endpoint else {
-        return options.expects(needed.kind, None);
+/// A declaration, and whether its path is a pattern.
+struct Declaration<'a> {
+    finding: &'a ExpectedFinding,
+    is_pattern: bool,
+}
+
+/// The flag that a loss of the route `/api/*` prints names that route, and must not excuse the others below `/api`.
+fn declarations<'a>(options: &'a JudgeOptions, losses: &[Consequence]) -> Vec<Declaration<'a>> {
+    let endpoints = losses
+        .iter()
+        .flat_map(|loss| &loss.declaration)
+        .flat_map(|needed| &needed.endpoint);
+    let routes = BTreeSet::from_iter(endpoints.map(|endpoint| &endpoint.path));
+    let declaration = |finding: &'a ExpectedFinding| Declaration {
+        finding,
+        is_pattern: !finding
+            .endpoint
+            .iter()
+            .any(|endpoint| routes.contains(&endpoint.path)),
     };
-    let method = endpoint.method.as_deref().unwrap_or_default();
-    options.expects_by_name(needed.kind, method, &endpoint.path)
+    options.expected.iter().map(declaration).collect()
+}
+
+impl Declaration<'_> {
+    /// A declaration for the service does not excuse the losses of every endpoint.
+    fn covers(&self, needed: &ExpectedFinding) -> bool {
+        let is_same_subject = match (&self.finding.endpoint, &needed.endpoint) {
+            (None, None) => true,
+            (Some(declared), Some(lost)) => {
+                declared.matches(lost.method.as_deref().unwrap_or_default(), &lost.path)
+                    && (self.is_pattern || declared.path == lost.path)
+            }
+            _ => false,
+        };
+        self.finding.kind == needed.kind && is_same_subject
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn undeclared_routes(lost: &[&str], declared: &str) -> Vec<String> {
+        let losses = lost.iter().map(|route| Consequence {
+            kind: ConsequenceKind::LostProtection,
+            description: (*route).into(),
+            declaration: format!("lost-protection:{route}").parse().ok(),
+        });
+        let mut request = ChangeRequest::new(ChangeKind::Publish(Owner::Platform), "maria");
+        request.judge.expected.push(declared.parse().unwrap());
+        let found = undeclared(
+            &ClusterState::default(),
+            &FleetName::default_fleet(),
+            &request,
+            &Vec::from_iter(losses),
+        );
+        found
+            .into_iter()
+            .flat_map(|losses| losses.0)
+            .map(|loss| loss.description)
+            .collect()
+    }
+
+    #[test]
+    fn a_declaration_covers_only_what_it_names() {
+        let both = ["GET /api/*", "GET /api/admin"];
+        assert_eq!(
+            undeclared_routes(&both, "lost-protection:GET /api/*"),
+            both[1..]
+        );
+        assert_eq!(undeclared_routes(&both, "lost-protection:/api*"), [""; 0]);
+        for other in [
+            "lost-protection",
+            "lost-input:/api*",
+            "lost-protection:POST /api*",
+        ] {
+            assert_eq!(undeclared_routes(&both, other), both, "{other}");
+        }
+    }
 }

@@ -12,7 +12,7 @@ use crate::{
     AdmissionError, ComposeError, FleetComposer, Precondition, PublishContext, PublishError,
     admission::admit,
     composition::check_size,
-    legacy, pending_endpoints,
+    legacy, losses, pending_endpoints,
     submission::{new_version, upload_if_large},
 };
 
@@ -92,7 +92,8 @@ async fn start_command<C: PublishContext>(
         .iter()
         .all(|member| *member.owner() == Owner::Platform);
     let reader = composer.clone();
-    let document = match context.run(move || compose(&reader, &members)).await? {
+    let batch = members.clone();
+    let document = match context.run(move || compose(&reader, &batch)).await? {
         Ok(ComposedBatch::Document(document)) => document,
         Ok(ComposedBatch::OutsideGrant { id, reason }) => {
             let ids = vec![id];
@@ -109,6 +110,12 @@ async fn start_command<C: PublishContext>(
     };
     let reason = match admitted.await {
         Ok((_, digest)) => {
+            let undeclared = losses::find_undeclared_member(context, composer, &members, &document);
+            if let Some((id, losses)) = Box::pin(undeclared).await? {
+                let ids = vec![id];
+                let reason = losses.to_string();
+                return Ok(ChangeCommand::Fail { ids, reason });
+            }
             let version = Box::new(new_version(&composer.fleet, &credit, &document, digest)?);
             return Ok(ChangeCommand::Start { ids, version });
         }

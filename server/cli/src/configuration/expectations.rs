@@ -1,6 +1,7 @@
 //! Findings that a publisher declares as expected: reads the `expect` file of a published directory, and reports changes that are
 //! not declared.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use krakend_api as api;
@@ -72,16 +73,30 @@ fn covers_or_implies(declared: &str, candidate: &str) -> bool {
         || as_reported.is_some_and(|it| covers(declared, &format!("client-errors:{it}")))
 }
 
-/// Lists the undeclared changes that a staged rollout would treat as faults, each with the flag that declares it.
+/// Lists the undeclared losses, and the changes that a staged rollout would treat as faults, each with the flag that declares it.
 pub fn format_undeclared(diff: &api::ConfigurationDiff, declared: &[String]) -> Option<String> {
-    let remaining = diff.declarable.iter();
-    let remaining: Vec<_> = remaining
-        .filter(|it| {
-            !declared
-                .iter()
-                .any(|known| covers_or_implies(known, &it.expect))
+    let mut remaining = Vec::from_iter(diff.consequences.iter().filter_map(|loss| {
+        Some(api::DeclarableChange {
+            expect: loss.expect.clone()?,
+            description: loss.description.clone(),
         })
-        .collect();
+    }));
+    let losses = BTreeSet::from_iter(remaining.iter().map(|loss| loss.expect.clone()));
+    let is_a_loss = |change: &api::DeclarableChange| {
+        let endpoint = change.expect.strip_prefix("rejections-gone");
+        endpoint.is_some_and(|endpoint| losses.contains(&format!("lost-protection{endpoint}")))
+    };
+    remaining.extend(
+        diff.declarable
+            .iter()
+            .filter(|change| !is_a_loss(change))
+            .cloned(),
+    );
+    remaining.retain(|change| {
+        !declared
+            .iter()
+            .any(|known| covers_or_implies(known, &change.expect))
+    });
     let listed = remaining.iter().take(MAX_LISTED);
     let mut lines: Vec<_> = listed
         .map(|it| format!("  {}: --expect {}", it.description, shell_quote(&it.expect)))
@@ -90,7 +105,7 @@ pub fn format_undeclared(diff: &api::ConfigurationDiff, declared: &[String]) -> 
         (remaining.len() > MAX_LISTED)
             .then(|| format!("  and {} more", remaining.len() - MAX_LISTED)),
     );
-    let heading = "these changes fail a staged rollout if clients notice them; declare those that you intend, by flag or in the directory's file `expect`:";
+    let heading = "these changes can be refused, or fail a staged rollout; declare those that you intend, by flag or in the directory's file `expect`:";
     (!remaining.is_empty()).then(|| format!("{heading}\n{}", lines.join("\n")))
 }
 
@@ -176,5 +191,25 @@ mod tests {
             let text = format_undeclared(&diff, &[declared.to_owned()]);
             assert_eq!(text.is_none(), is_excused, "{declared}");
         }
+    }
+
+    #[test]
+    fn a_loss_is_listed_with_the_flag_that_a_policy_accepts() {
+        let diff = json!({
+            "fleet": "edge", "from": 1, "to": 2, "endpoints_added": 0, "endpoints_changed": 1,
+            "endpoints_removed": 0, "changes": [], "unified": "",
+            "declarable": [{"expect": "rejections-gone:GET /a", "description": "GET /a loses a check"}],
+            "consequences": [{"kind": "lost-protection", "expect": "lost-protection:GET /a", "description": "GET /a is open"}],
+        });
+        let diff = serde_json::from_value(diff).expect("a diff");
+        let text = format_undeclared(&diff, &[]).expect("a loss");
+        assert!(
+            text.ends_with(":\n  GET /a is open: --expect 'lost-protection:GET /a'"),
+            "{text}"
+        );
+        assert_eq!(
+            format_undeclared(&diff, &["lost-protection:/a".into()]),
+            None
+        );
     }
 }

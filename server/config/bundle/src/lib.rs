@@ -41,8 +41,9 @@ pub use node_rendering::{NodeRendering, preview_digest, redact_secrets};
 pub use paths::{bundle_relative_path, for_each_file};
 pub use preview::{PreviewError, TemplatePreview, TemplatePreviewer};
 pub use references::{
-    ReferenceKind, VariableReference, child_pointer, escape_literal, escape_values, fill_in_some,
-    for_each_fillable, has_reference, has_secret, is_valid_name, references_in, replace_references,
+    ReferenceKind, VariableReference, child_pointer, escape_literal, escape_values,
+    fill_in_defaults, fill_in_some, for_each_fillable, has_reference, has_secret, is_valid_name,
+    references_in, replace_references,
 };
 pub use resolve::{NodeEnvironment, ResolvedDocument, VariableValue, resolve};
 pub use resolve_error::{ResolveError, RestoreReferencesError};

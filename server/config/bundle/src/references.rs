@@ -5,6 +5,8 @@ use std::fmt;
 
 use serde_json::Value;
 
+use crate::{MANIFEST_KEY, is_secret_variable};
+
 /// The kind of value that a reference resolves to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReferenceKind {
@@ -166,6 +168,30 @@ pub fn fill_in_some(
         }
     }
     filled + &escape_literal(&literal)
+}
+
+/// Fills in the values that a document itself gives its variables. Secrets stay references.
+pub fn fill_in_defaults(document: &mut Value) {
+    let Value::Object(defaults) = document[MANIFEST_KEY]["variables"].clone() else {
+        return;
+    };
+    let default = |reference: &VariableReference<'_>| {
+        if reference.kind == ReferenceKind::Secret || is_secret_variable(reference.name) {
+            return None;
+        }
+        let published = defaults.get(reference.name).and_then(Value::as_str);
+        published.or(reference.default).map(str::to_owned)
+    };
+    for_each_fillable(document, "", &mut |value, _| {
+        let text = value.as_str().unwrap_or_default();
+        let parsed = match parse_segments(text).as_slice() {
+            [TextSegment::VariableReference(whole)] if whole.kind == ReferenceKind::Json => {
+                default(whole).and_then(|json| serde_json::from_str(&json).ok())
+            }
+            _ => None,
+        };
+        *value = parsed.unwrap_or_else(|| fill_in_some(text, default).into());
+    });
 }
 
 /// Returns a text that has no references, and that a node resolves to `text`.

@@ -2,7 +2,10 @@
 
 use serde_json::Value;
 
-use crate::protection::{listed_fields, losses, paired_backends};
+use crate::protection::{is_set, listed_fields, losses, paired_backends};
+use crate::{NamespaceSpec, namespace, namespaces_of};
+
+const SHADOW_MODE: &str = "shadow_mode";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProtectionLoss<'v> {
@@ -28,6 +31,7 @@ impl<'v> ProtectionLoss<'v> {
         let backends = backends.map(|(_, old, new)| (old, new));
         let mut found = Vec::new();
         for (old, new) in [(old, new)].into_iter().chain(backends) {
+            found.extend(Self::switched_off(old, new));
             for loss in losses(old, new) {
                 let Self::Setting { name: "deny", .. } = loss else {
                     found.push(loss);
@@ -39,6 +43,27 @@ impl<'v> ProtectionLoss<'v> {
                     allowed.is_empty() || allowed.iter().any(|other| root(other) == root(field))
                 });
                 found.extend(exposed.map(Self::DeniedField));
+            }
+        }
+        found
+    }
+
+    /// The namespaces that stay, but lose a list of rules, or only count what they would reject.
+    fn switched_off(old: &'v Value, new: &'v Value) -> Vec<Self> {
+        let mut found = Vec::new();
+        for (name, before) in namespaces_of(old) {
+            let Some(after) = namespace(new, name).filter(|after| is_set(after)) else {
+                continue;
+            };
+            for option in NamespaceSpec::find(name).map_or(&[][..], |spec| spec.rule_options) {
+                if is_set(&before[option]) && !is_set(&after[option]) {
+                    let option = Some(*option);
+                    found.push(Self::Setting { name, option });
+                }
+            }
+            if is_set(&after[SHADOW_MODE]) && !is_set(&before[SHADOW_MODE]) {
+                let option = SHADOW_MODE;
+                found.push(Self::Lifted { name, option });
             }
         }
         found

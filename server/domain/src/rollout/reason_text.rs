@@ -76,7 +76,7 @@ impl fmt::Display for RolloutReason {
                 f,
                 "{subject}: the switched nodes finished {received} requests in place of about {expected}; do they hang, or do browsers refuse to send them?"
             ),
-            Self::Incident { id } => write!(f, "the critical incident {id} blames the version"),
+            Self::Incident { id } => write!(f, "incident {id} blames the version"),
             Self::DeadHost {
                 subject,
                 host,

@@ -3,7 +3,7 @@
 
 use std::{borrow::Cow, collections::BTreeMap};
 
-use krakend_bundle::{MANIFEST_KEY, for_each_file};
+use krakend_bundle::{MANIFEST_KEY, fill_in_defaults, for_each_file};
 use krakend_document::{EndpointKey, endpoint_key, shorten_namespaces};
 use krakend_gateway::coerce_like_krakend;
 use serde_json::{Map, Value};
@@ -21,6 +21,12 @@ pub struct NormalizedDocument {
 }
 
 impl NormalizedDocument {
+    /// The document of a node that sets no variable itself, so that a changed value shows.
+    pub fn with_defaults(mut root: Value) -> Self {
+        fill_in_defaults(&mut root);
+        Self::new(root)
+    }
+
     pub fn new(mut root: Value) -> Self {
         if let Cow::Owned(coerced) = coerce_like_krakend(&root) {
             root = coerced;

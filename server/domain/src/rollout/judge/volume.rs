@@ -17,6 +17,8 @@ const FEWER_CALLS_RATIO: f64 = 0.75;
 /// `MIN_EXPECTED_RESPONSES` are expected.
 const STARVED_RATIO: f64 = 0.25;
 const MIN_EXPECTED_RESPONSES: f64 = 20.0;
+/// No response at all in place of this many extends the window.
+const MIN_SUSPECT_RESPONSES: f64 = 8.0;
 /// New failures are attributed to extra traffic, such as a scanner's, only if they amount to this fraction of the expected
 /// successes. A smaller increase can result from normal load-balancing variation.
 const MIN_ADDITIONAL_RATIO: f64 = 0.15;
@@ -136,7 +138,10 @@ pub(super) fn check_missing_requests(
             .map(RequestRatio::fraction)
             .reduce(f64::min);
         let expected = usual.unwrap_or(0.0) * new.total as f64;
-        if expected < MIN_EXPECTED_RESPONSES || new.count as f64 >= STARVED_RATIO * expected {
+        let is_starved =
+            expected >= MIN_EXPECTED_RESPONSES && (new.count as f64) < STARVED_RATIO * expected;
+        let is_silent = expected >= MIN_SUSPECT_RESPONSES && new.count == 0;
+        if !is_starved && !is_silent {
             continue;
         }
         let reason = RolloutReason::MissingRequests {
@@ -144,7 +149,7 @@ pub(super) fn check_missing_requests(
             received: new.count,
             expected: expected.round() as u64,
         };
-        let certainty = if findings.context.is_final_test {
+        let certainty = if is_starved && findings.context.is_final_test {
             FindingCertainty::Confirmed
         } else {
             FindingCertainty::Suspected

@@ -78,6 +78,17 @@ fn changed_responses_and_missing_requests_fail_a_changed_endpoint_unless_declare
 }
 
 #[test]
+fn a_quiet_endpoint_without_any_response_extends_the_window() {
+    let quiet = TestTraffic::new(&[("/orders", 200, 200), ("/users", 200, 2)]);
+    let mut fleet = start(CHANGED, &quiet, JudgeOptions::default());
+    fleet.run(600, |version| match version {
+        2 => without_users(),
+        _ => quiet.clone(),
+    });
+    assert_eq!(fleet.serving(), [1; 3]);
+}
+
+#[test]
 fn a_list_that_becomes_compressed_is_no_finding() {
     let fleet = outcome(
         CHANGED,

@@ -265,8 +265,8 @@ impl DiffRequest {
     ) -> Result<api::ConfigurationDiff, ApiError> {
         let certificate_warnings =
             certificate_warnings(&self.state, &self.fleet, new_text, clock::now_ms());
-        let old = NormalizedDocument::new(parse(old_text)?);
-        let new = NormalizedDocument::new(parse(new_text)?);
+        let old = NormalizedDocument::with_defaults(parse(old_text)?);
+        let new = NormalizedDocument::with_defaults(parse(new_text)?);
         let declarable = diff::declarable(&old, &new);
         let protections = diff::protection_changes(&old, &new);
         let consequences = self.consequences(&old, &new);

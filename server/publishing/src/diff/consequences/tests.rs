@@ -81,7 +81,7 @@ impl TestUsage {
             now: self.now,
             shows_client_names: self.shows_client_names,
         };
-        let [old, new] = [old, new].map(NormalizedDocument::new);
+        let [old, new] = [old, new].map(NormalizedDocument::with_defaults);
         let found = consequences(&old, &new, usage);
         found.iter().map(Consequence::with_flag).collect()
     }
@@ -228,4 +228,52 @@ fn a_backup_keeps_only_the_names_that_the_configuration_lists() {
     let found = usage.compare(query(&["page", "*"]), query(&[]));
     assert_eq!(found.len(), 1, "{found:?}");
     assert!(found[0].contains(r#""page""#), "{found:?}");
+}
+
+#[test]
+fn the_values_of_variables_are_compared() {
+    let with_values = |field: &str, rate: &str| {
+        let limit = json!({"extra_config": {"qos/ratelimit/router": {"max_rate": "${json:RATE}"}}});
+        let mut document = with_backend(limit, json!({"deny": ["${FIELD:-pin}"]}));
+        document["@bundle"] = json!({"variables": {"RATE": rate}});
+        if !field.is_empty() {
+            document["@bundle"]["variables"]["FIELD"] = json!(field);
+        }
+        document
+    };
+    let usage = TestUsage::new();
+    let found = usage.compare(with_values("", "1"), with_values("other", "0"));
+    assert!(
+        found[0].contains(r#"loses "max_rate""#) && found[1].contains(r#"hides "pin""#),
+        "{found:?}"
+    );
+    assert_eq!(
+        usage.compare(with_values("", "1"), with_values("pin", "2")),
+        [""; 0]
+    );
+}
+
+#[test]
+fn a_protection_that_stays_but_is_switched_off_is_lost() {
+    let with = |name: &str, options: &Value| document(json!({"extra_config": {name: options}}));
+    for (name, on, off) in [
+        (
+            "qos/ratelimit/router",
+            json!({"max_rate": 1}),
+            json!({"max_rate": 1, "shadow_mode": true}),
+        ),
+        (
+            "security/bot-detector",
+            json!({"deny": ["a"]}),
+            json!({"deny": []}),
+        ),
+    ] {
+        let usage = TestUsage::new();
+        assert_eq!(
+            usage.compare(with(name, &on), with(name, &off)).len(),
+            1,
+            "{name}"
+        );
+        assert_eq!(usage.compare(with(name, &off), with(name, &on)), [""; 0]);
+    }
 }

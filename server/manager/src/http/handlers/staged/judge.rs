@@ -9,9 +9,9 @@ use axum::{
     response::Response,
 };
 use krakend_api as api;
-use krakend_domain::JUDGE_LEVEL;
 use krakend_domain::{
-    Command, ExpectedFinding, JudgeOptions, JudgeSettings, PolicyError, ResourceKey, WatchTopic,
+    Command, ExpectedFinding, FindingKind, JUDGE_LEVEL, JudgeOptions, JudgeSettings, PolicyError,
+    ResourceKey, WatchTopic,
 };
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -58,10 +58,15 @@ pub struct JudgeOptionsQuery {
 }
 
 impl JudgeOptionsQuery {
-    /// Drops the declarations of findings that the group's feature level does not have yet.
+    /// Drops the declarations of findings that the group's feature level does not have yet, but keeps what they imply.
     pub fn into_options(self, api: &ApiContext) -> Result<JudgeOptions, ApiError> {
         let mut expected = parse_expectations(self.expect.as_deref())?;
         let level = api.group.inspect(|state| state.meta().feature_level);
+        for finding in &mut expected {
+            if finding.kind == FindingKind::LostProtection && finding.kind.needs_level() > level {
+                finding.kind = FindingKind::RejectionsGone;
+            }
+        }
         expected.retain(|finding| finding.kind.needs_level() <= level.max(JUDGE_LEVEL));
         let options = JudgeOptions {
             expected,
