@@ -3,7 +3,7 @@
 //! | stage | reads | produces |
 //! | --- | --- | --- |
 //! | `classify` | statistics windows | each subject's outcomes by minute |
-//! | `detect` | outcomes, objectives and their past maintenance, nodes | findings, and each subject's current level |
+//! | `detect` | outcomes, objectives, past maintenance, nodes | findings, and each subject's current level |
 //! | `diagnose` | findings, versions, the nodes' counts of causes | alarms with their causes |
 //! | `track` | alarms, levels, stored incidents | commands that open and end incidents |
 //! | `group` | stored incidents | one group for each cause |

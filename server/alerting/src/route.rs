@@ -20,7 +20,6 @@ const MAX_DELIVERY_DELAY_MS: u64 = 24 * HOUR_MS;
 const GROUP_WAIT_MS: u64 = 3_000;
 /// Statistics show the end of maintenance this much later, which must not page.
 const SILENCE_GRACE_MS: u64 = 2 * MINUTE_MS;
-const MAX_SILENCE_GRACE_MS: u64 = 30 * 60_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NotificationEvent {
@@ -98,7 +97,7 @@ pub fn silence_of<'s>(
         .label_silences()
         .filter(|(_, silence)| {
             let grace_ms = if incident.started_ms < silence.ends_ms {
-                recovery_grace_ms(incident)
+                SILENCE_GRACE_MS
             } else {
                 0
             };
@@ -124,12 +123,6 @@ pub fn silence_of<'s>(
         by: &last.by,
         until_ms: last.ends_ms,
     })
-}
-
-/// With little traffic, a recovery takes as many requests to show as the outage did.
-fn recovery_grace_ms(incident: &Incident) -> u64 {
-    let detection_ms = incident.opened_ms.saturating_sub(incident.started_ms);
-    (2 * detection_ms).clamp(SILENCE_GRACE_MS, MAX_SILENCE_GRACE_MS)
 }
 
 pub(crate) fn is_silenced(state: &ClusterState, incident: &Incident, now: Millis) -> bool {

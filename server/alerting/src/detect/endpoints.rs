@@ -69,13 +69,15 @@ impl FailureClass {
 
     /// Adds a finding if the subject's periods show an outage.
     pub fn check(&self, detection: &mut Detection<'_>, subject: &Subject<'_>) {
-        let periods = subject.periods;
+        let silenced = detection.maintenance.of_subject(subject.id);
+        let periods = &silenced.excuse_all(subject.periods, MINUTE_MS);
         let newest = signals::newest(periods);
         detection.record_level(self.kind, subject.id, newest);
         let min_errors = detection.context.limits.min_errors.max(1);
         let judges_share = self.strictness == Strictness::Share && subject.judges_share;
-        if judges_share && let Some(length) = signals::flapping(periods, subject.limit, min_errors)
-        {
+        // A backend that flaps makes the responses of an endpoint with several backends incomplete.
+        let can_flap = judges_share || self.kind == AlarmKind::EndpointIncomplete;
+        if can_flap && let Some(length) = signals::flapping(periods, subject.limit, min_errors) {
             // The failures and their pauses are reported as one period.
             let (flapping, earlier) = periods.split_at(length);
             let periods = [&[Period::sum(flapping)], earlier].concat();
@@ -156,13 +158,16 @@ pub(super) fn check(detection: &mut Detection<'_>) {
         let history = endpoint.history();
         let id = name.to_subject();
         let judges_share = detection.objectives_of(name).next().is_none();
+        let silenced = detection.maintenance.of_subject(&id);
         for class in &ENDPOINT_CLASSES {
             let span = &detection.traffic.minutes.span;
-            let newest = signals::newest_of(span.iter(&history, class.outcomes));
+            let minutes = || {
+                span.iter(&history, class.outcomes)
+                    .map(|minute| silenced.excuse(minute, MINUTE_MS))
+            };
+            let newest = signals::newest_of(minutes());
             detection.record_level(class.kind, &id, newest);
-            if newest.share() < limit
-                && !signals::may_flap(span.iter(&history, class.outcomes), limit)
-            {
+            if newest.share() < limit && !signals::may_flap(minutes(), limit) {
                 continue;
             }
             let periods = detection.periods(&history, class.outcomes);

@@ -1,6 +1,6 @@
 //! The rules for a fleet's total, which find what is spread over quiet endpoints or reaches none.
 
-use krakend_domain::{IncidentSeverity, IncidentSubject, IncidentValue, RecoveryLevel};
+use krakend_domain::{IncidentSeverity, IncidentSubject, IncidentValue, MINUTE_MS, RecoveryLevel};
 use krakend_format::integer;
 
 use super::endpoints::{FailureClass, Strictness, Subject};
@@ -85,7 +85,8 @@ pub(super) fn check(detection: &mut Detection<'_>) {
     }
     if let Some(limit) = limits.fleet_error_rate {
         let periods = detection.periods(&without_objective, Outcomes::SERVER_ERRORS);
-        check_lasting_errors(detection, &periods, limit);
+        let silenced = detection.maintenance.of_subject(&IncidentSubject::Fleet);
+        check_lasting_errors(detection, &silenced.excuse_all(&periods, MINUTE_MS), limit);
     }
     check_drop(detection);
 }
@@ -146,8 +147,7 @@ fn check_drop(detection: &mut Detection<'_>) {
     let was = |steady: &SteadyTraffic| {
         let minutes = earlier.get(..steady.minutes).unwrap_or_default();
         let is_unbroken = minutes.last().is_some_and(|oldest| {
-            periods[0].start_ms - oldest.start_ms
-                == (last_busy + steady.minutes) as u64 * krakend_domain::MINUTE_MS
+            periods[0].start_ms - oldest.start_ms == (last_busy + steady.minutes) as u64 * MINUTE_MS
         });
         is_unbroken
             && minutes
@@ -174,9 +174,7 @@ fn check_drop(detection: &mut Detection<'_>) {
     let symptom = Symptom {
         outcomes: Outcomes::NONE,
         endpoint: None,
-        onset: Onset::within(
-            since_ms..periods[last_busy - 1].start_ms + krakend_domain::MINUTE_MS / 2,
-        ),
+        onset: Onset::within(since_ms..periods[last_busy - 1].start_ms + MINUTE_MS / 2),
         is_acute: false,
         certainty: if was(&BUSY) {
             Certainty::Suspicious

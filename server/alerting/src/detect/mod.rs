@@ -1,4 +1,4 @@
-//! Finds problems in a fleet's statistics and nodes. No detector reads a current incident or silence.
+//! Finds problems in a fleet's statistics and nodes. Of incidents and silences, a detector knows only [`PastMaintenance`].
 
 mod certificates;
 mod crash_loops;
@@ -22,6 +22,7 @@ use krakend_format::integer;
 
 use crate::classify::{FleetTraffic, HISTORY_MINUTES, OutcomeCounts, Outcomes, Period};
 use crate::configuration::ServedOutlines;
+use crate::maintenance::PastMaintenance;
 use crate::{ActiveAlarm, AlarmKind, EndpointName, FleetContext};
 pub use certificates::describe_validity;
 pub use nodes::SILENCE_TIMEOUT_MS;
@@ -100,6 +101,7 @@ pub(crate) struct Detection<'a> {
     pub context: FleetContext<'a>,
     pub traffic: &'a FleetTraffic,
     pub served: ServedOutlines,
+    pub maintenance: PastMaintenance,
     pub endpoints: BTreeMap<&'a EndpointName, ServedEndpoint<'a>>,
     /// Whether every running node has reported, so that missing requests mean something.
     has_all_samples: bool,
@@ -112,6 +114,7 @@ pub(crate) fn detect<'a>(context: FleetContext<'a>, traffic: &'a FleetTraffic) -
         context,
         traffic,
         served: ServedOutlines::new(context),
+        maintenance: PastMaintenance::of(context),
         endpoints: BTreeMap::new(),
         has_all_samples: true,
     };

@@ -9,7 +9,6 @@ use super::signals::{self, BurnRule};
 use super::{Certainty, Detection, Failures};
 use crate::AlarmKind;
 use crate::classify::{Outcomes, Period};
-use crate::maintenance::SilencedPeriods;
 
 const OUTAGE_SHARE: f64 = 0.25;
 const TRAFFIC_MINUTES: usize = 5;
@@ -100,12 +99,12 @@ pub(super) fn check(detection: &mut Detection<'_>) {
         let subject = IncidentSubject::Objective(name.clone());
         let by_minute = traffic.minutes.objective_history(name);
         let by_hour = traffic.hours.objective_history(name);
-        let silenced = SilencedPeriods::of(detection.context, name, objective);
+        let silenced = detection.maintenance.of_objective(&subject, objective);
         for (kind, outcomes) in measures(objective) {
             let periods = ObjectivePeriods {
-                minutes: &silenced.excuse(detection.periods(&by_minute, outcomes), MINUTE_MS),
-                hours: &silenced.excuse(
-                    traffic.hours.span.periods(&by_hour[..=24], outcomes),
+                minutes: &silenced.excuse_all(&detection.periods(&by_minute, outcomes), MINUTE_MS),
+                hours: &silenced.excuse_all(
+                    &traffic.hours.span.periods(&by_hour[..=24], outcomes),
                     HOUR_MS,
                 ),
             };

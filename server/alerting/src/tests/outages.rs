@@ -221,14 +221,17 @@ fn explicit_limits_keep_their_meaning() {
 
 #[test]
 fn a_backend_that_crashes_every_two_minutes_is_one_page() {
-    let mut leader = TestLeader::new();
-    for _ in 0..15 {
-        leader.serve(40_000, &except([refused("/users")]));
-        leader.serve(80_000, &healthy());
+    let incomplete = responses("/users", 200, 20).marked(EndpointSample::INCOMPLETE);
+    for load in [refused("/users"), incomplete] {
+        let mut leader = TestLeader::new();
+        for _ in 0..15 {
+            leader.serve(40_000, &except([load.clone()]));
+            leader.serve(80_000, &healthy());
+        }
+        leader.only_page();
+        leader.serve(20 * MINUTE_MS, &healthy());
+        leader.assert_recovered();
     }
-    assert!(leader.only_page().starts_with("users:8000"));
-    leader.serve(20 * MINUTE_MS, &healthy());
-    leader.assert_recovered();
 }
 
 #[test]

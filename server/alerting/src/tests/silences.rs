@@ -139,3 +139,21 @@ fn an_acknowledgement_reaches_only_the_destinations_of_its_incident() {
     assert_eq!(leader.events("a"), [Acknowledged]);
     assert_eq!(leader.events("b"), []);
 }
+
+#[test]
+fn a_quiet_endpoint_does_not_page_for_maintenance_that_still_fills_its_window() {
+    let mut leader = TestLeader::new();
+    let minute = |leader: &mut TestLeader, load: Load| {
+        leader.serve(STEP_MS, &except([load]));
+        leader.serve(MINUTE_MS - STEP_MS, &except([responses("/users", 200, 0)]));
+    };
+    leader.plan_silence(("endpoint", "GET /users"), 0, 20 * MINUTE_MS);
+    for _ in 0..20 {
+        minute(&mut leader, responses("/users", 500, 2));
+    }
+    assert!(leader.state.open_incidents().count() > 0);
+    for _ in 0..15 {
+        minute(&mut leader, responses("/users", 200, 2));
+    }
+    assert_eq!(leader.pages, [""; 0]);
+}

@@ -42,7 +42,11 @@ pub(crate) fn sustain(detection: &Detection<'_>, mut alarms: Vec<ActiveAlarm>) -
             .get(&(measured_kind, incident.key.subject.clone()));
         let is_young = context.now < incident.opened_ms + max_age_ms(incident);
         let is_bad = level.is_some_and(|level| !has_recovered(context, incident, *level));
+        // Nobody knows of an incident that opened under a silence. After it, the rules must find the problem again.
+        let silenced = detection.maintenance.of_subject(&incident.key.subject);
+        let was_maintenance = kind.measures_requests() && silenced.contains(incident.opened_ms);
         let is_held = incident.status == IncidentStatus::Active
+            && !was_maintenance
             && ((is_bad && (is_young || kind == AlarmKind::StatisticsSilent))
                 || (kind.measures_requests() && lacks_samples(context, incident, levels)));
         let found = alarms.iter_mut().find(|alarm| {
