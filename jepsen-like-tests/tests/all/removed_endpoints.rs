@@ -137,10 +137,11 @@ async fn a_node_that_has_crashed_reports_that_and_still_counts_removed_endpoints
         let file = write_document(&group, "next.json", endpoints, "http://127.0.0.1:8000")?;
         cli_stdout(&group, &["config", "publish", &file, "--wait"])?;
     }
-    // Three would do, but a run may be killed before it has saved its count.
-    for _ in 0..5 {
+    // Three would do, but a run may be killed before it has stored a sample with its count.
+    for crashes in 1..=5 {
         pool.restart(0).await?;
-        pool.wait_until_joined(TIMEOUT).await?;
+        pool.wait_for_log_count(0, "ended without a clean stop", crashes)
+            .await?;
     }
     wait_for_alarm(&group, "gateway-restarting", true).await?;
     until("the requests are attributed", TIMEOUT, || async {

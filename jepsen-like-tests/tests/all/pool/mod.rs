@@ -456,6 +456,10 @@ impl NodePool {
     }
 
     pub async fn wait_for_log(&self, index: usize, text: &str) -> Result<()> {
+        self.wait_for_log_count(index, text, 1).await
+    }
+
+    pub async fn wait_for_log_count(&self, index: usize, text: &str, count: usize) -> Result<()> {
         let log = self.nodes[index].dir.join("log");
         until(
             &format!("node-{}'s log says: {text}", index + 1),
@@ -463,7 +467,7 @@ impl NodePool {
             || async {
                 let content = std::fs::read_to_string(&log)?;
                 Ok(PollResult::ready_if(
-                    content.contains(text),
+                    content.matches(text).count() >= count,
                     content.lines().last().unwrap_or_default().to_owned(),
                 ))
             },

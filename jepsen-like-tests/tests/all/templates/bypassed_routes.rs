@@ -27,7 +27,8 @@ async fn a_publication_names_the_protection_and_a_rendering_stops_the_rollout() 
     ensure!(serde_json::from_str::<Value>(&output)?["lost_protections"] == json!([lost]));
     fleet.run("config rollback 2", 0).await?;
     let output = fleet.run("config rollback 3", 0).await?;
-    ensure!(output.contains(lost), "{output}");
+    let loss = r#"GET /shop/{id} (in place of GET /{tenant}/users) loses "auth/validator""#;
+    ensure!(output.contains(loss), "{output}");
     fleet.run("config rollback 2 --wait", 0).await?;
 
     let repository = ConfigRepository::new(&fleet, "gateway");

@@ -24,9 +24,11 @@ impl CrashCounter {
         if let Ok(Some(content)) = disk::read(&self.file) {
             let earlier = String::from_utf8_lossy(&content).parse().unwrap_or(0_u32);
             self.unreported = earlier.saturating_add(1);
-            tracing::warn!("the node's previous run ended without a clean stop");
         }
         self.save();
+        if self.unreported > 0 {
+            tracing::warn!("the node's previous run ended without a clean stop");
+        }
     }
 
     /// Returns the crashes since the previous call.
