@@ -53,7 +53,7 @@ impl VerifyingKey {
             Self::Rsa(key) => add(&[b"RSA", &key.n, &key.e]),
             Self::P256(point) => add(&[b"P-256", point]),
             Self::P384(point) => add(&[b"P-384", point]),
-            Self::P521(key) => add(&[b"P-521", &key.to_sec1_bytes()]),
+            Self::P521(key) => add(&[b"P-521", key.to_sec1_point(false).as_bytes()]),
             Self::Ed25519(point) => add(&[b"Ed25519", point]),
         }
         add(&[algorithm.name().as_bytes(), message, signature]);
