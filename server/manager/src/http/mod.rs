@@ -1,17 +1,21 @@
 //! Web interface and HTTP API on port 9897.
 //!
 //! A request passes through `server`, `middleware` and the guard of its row in `routes` to one of the `handlers`, which reaches the
-//! state through `read` and `write`. `metrics` reports on the group's health.
+//! state through `resource`, or through `read` and `write`. `metrics` reports on the group's health.
 
 mod auth;
+mod body;
 mod handlers;
 mod metrics;
 mod middleware;
 mod openapi;
+mod page;
+mod path;
 mod precondition;
 mod problem;
 mod problem_types;
 mod read;
+mod resource;
 mod routes;
 mod server;
 mod shared;

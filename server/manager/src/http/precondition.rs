@@ -5,17 +5,15 @@ use axum::{
     http::{HeaderMap, header},
     response::Response,
 };
-use krakend_domain::{Command, CommandError, Digest, ResourceKey};
+use krakend_domain::{Digest, ResourceKey};
 use krakend_raft::StateView;
 use serde::Serialize;
 
 use super::{
     ApiContext,
-    auth::caller::ApiCaller,
     middleware::{conditional, deadline::request_deadline},
     problem::ApiError,
     read::{json_response, linearizable},
-    write::{self, CommittedWrite},
 };
 use crate::propose::Precondition;
 
@@ -46,25 +44,7 @@ pub fn resource_response<T: Serialize>(
     }
 }
 
-pub fn not_found(resource: ResourceKey) -> ApiError {
-    CommandError::NoSuchResource(resource).into()
-}
-
-/// Proposes a command that sets or removes `resource`, under the request's precondition if it has one.
-pub async fn propose_update(
-    api: &ApiContext,
-    caller: &ApiCaller,
-    headers: &HeaderMap,
-    fingerprint: &[&[u8]],
-    resource: ResourceKey,
-    command: Command,
-) -> Result<CommittedWrite, ApiError> {
-    let precondition = read_precondition(api, headers, resource).await?;
-    let written = write::submit_if(api, caller, headers, fingerprint, precondition, command).await;
-    written.map_err(ApiError::from)
-}
-
-async fn read_precondition(
+pub async fn read_precondition(
     api: &ApiContext,
     headers: &HeaderMap,
     resource: ResourceKey,

@@ -20,8 +20,9 @@ use crate::{
     clock,
     http::{
         ApiContext,
-        handlers::{configuration::parse_fleet_name, incidents, nodes::parse_node_id},
+        handlers::{incidents, nodes::parse_node_id},
         middleware::deadline,
+        path::parse_fleet_name,
         problem::{ApiError, RefusalDetail},
         read,
         routes::{Operation, reject_unknown_parameters},

@@ -6,22 +6,20 @@ use axum::{
     Json,
     body::Bytes,
     extract::State,
-    http::HeaderMap,
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
 use krakend_domain::{Command, WatchTopic};
 
-use super::tokens::parse_json;
 use crate::{
     budget,
     http::{
         ApiContext,
-        auth::caller::ApiCaller,
+        body::parse_json,
         openapi::common,
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
-        write,
+        resource::WriteRequest,
     },
 };
 
@@ -50,19 +48,14 @@ pub async fn show(
     request_body = api::BudgetConfirmation,
     responses((status = 200, body = api::Budget)),
 )]
-pub async fn confirm(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    headers: HeaderMap,
-    body: Bytes,
-) -> Result<Response, ApiError> {
+pub async fn confirm(write: WriteRequest, body: Bytes) -> Result<Response, ApiError> {
     let confirmation: api::BudgetConfirmation =
         parse_json(&body, "{\"statistics_bytes\": NUMBER}")?;
     let command = Command::ConfirmBudget {
         statistics_bytes: confirmation.statistics_bytes,
     };
     let fingerprint: [&[u8]; 2] = [b"POST budget confirm", &body];
-    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
-    let body = api.group.inspect(budget::to_api);
+    let written = write.propose(&fingerprint, command).await?;
+    let body = write.api.group.inspect(budget::to_api);
     Ok(written.with_headers(Json(body).into_response()))
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 use axum::{
     Extension, Json,
     body::Bytes,
-    extract::{Path, State},
+    extract::State,
     http::{HeaderMap, StatusCode},
     response::{IntoResponse, Response},
 };
@@ -19,18 +19,17 @@ use krakend_gateway::CheckStrictness;
 use krakend_proto::node::{Render, question::Question};
 use sha2::Digest as _;
 
-use super::{
-    configuration::{HttpPublishContext, check_document_memory, parse_fleet_name},
-    tokens::parse_json,
-};
+use super::configuration::{HttpPublishContext, check_document_memory};
 use crate::{
     clock,
     document::compress,
     http::{
         ApiContext,
         auth::{caller::ApiCaller, guard::RevealsSecrets},
+        body::parse_json,
         middleware::deadline::request_deadline,
         openapi::common,
+        path::{FleetItemPath, FleetPath},
         problem::ApiError,
         read::linearizable,
         server::workers::run_blocking,
@@ -63,11 +62,10 @@ fn parse_digest(text: &str) -> Result<Digest, ApiError> {
 )]
 pub async fn check_files(
     State(api): State<Arc<ApiContext>>,
-    Path(fleet): Path<String>,
+    FleetPath(fleet): FleetPath,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Json<api::FileCheck>, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
     let state = linearizable(&api, request_deadline(&headers)?).await?.state;
     require_fleet(&state, &fleet)?;
     let check = run_blocking(move || file_errors(&api, &body));
@@ -118,11 +116,11 @@ fn file_errors(api: &ApiContext, body: &[u8]) -> Result<api::FileCheck, ApiError
 )]
 pub async fn store(
     State(api): State<Arc<ApiContext>>,
-    Path((fleet, sha256)): Path<(String, String)>,
+    FleetItemPath(fleet, sha256): FleetItemPath,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let (fleet, sha256) = (parse_fleet_name(&fleet)?, parse_digest(&sha256)?);
+    let (fleet, sha256) = (fleet.clone(), parse_digest(&sha256)?);
     if body.len() as u64 > MAX_BUNDLE_BYTES {
         let text = format!(
             "the file has {} bytes; the limit is {MAX_BUNDLE_BYTES}",
@@ -185,10 +183,10 @@ pub async fn store(
 )]
 pub async fn export(
     State(api): State<Arc<ApiContext>>,
-    Path((fleet, sha256)): Path<(String, String)>,
+    FleetItemPath(fleet, sha256): FleetItemPath,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    let (fleet, sha256) = (parse_fleet_name(&fleet)?, parse_digest(&sha256)?);
+    let (fleet, sha256) = (fleet.clone(), parse_digest(&sha256)?);
     let state = linearizable(&api, request_deadline(&headers)?).await?.state;
     require_fleet(&state, &fleet)?;
     let file = state.file(&fleet, &sha256);
@@ -226,11 +224,10 @@ pub async fn export(
 pub async fn render(
     State(api): State<Arc<ApiContext>>,
     caller: ApiCaller,
-    Path(fleet): Path<String>,
+    FleetPath(fleet): FleetPath,
     mut headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
     if body.len() > MAX_TEMPLATE_BYTES {
         let text = format!(
             "a node renders templates of up to {MAX_TEMPLATE_BYTES} bytes: install KrakenD where you publish"

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::{
     Extension, Json,
     body::Bytes,
-    extract::{Path, Query, State},
+    extract::{Query, State},
     http::{HeaderMap, HeaderValue, header},
     response::{IntoResponse, Response},
 };
@@ -17,7 +17,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use utoipa::{IntoParams, ToSchema};
 
-use super::configuration::{self, HttpPublishContext, check_document_size, parse_fleet_name};
+use super::configuration::{self, HttpPublishContext, check_document_size};
 use crate::{
     clock,
     diff::{self, NormalizedDocument},
@@ -27,6 +27,7 @@ use crate::{
         auth::{caller::ApiCaller, guard::RevealsSecrets, permission::Permission},
         middleware::{conditional, deadline::request_deadline},
         openapi::common,
+        path::{FleetItemPath, FleetPath},
         problem::ApiError,
         read::{ReadOptions, freshness_headers, json_response, linearizable, read_state},
         server::workers::run_blocking,
@@ -88,11 +89,10 @@ enum SecretVisibility {
 pub async fn between(
     State(api): State<Arc<ApiContext>>,
     caller: ApiCaller,
-    Path(fleet): Path<String>,
+    FleetPath(fleet): FleetPath,
     Query(query): Query<DiffQuery>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
     let view = read_state(&api, &read, &[WatchTopic::Versions]).await?;
     let newest = newest_version_number(&view.state, &fleet)?;
     let to = query.to.unwrap_or(newest);
@@ -134,12 +134,11 @@ pub async fn between(
 pub async fn diff_document(
     State(api): State<Arc<ApiContext>>,
     caller: ApiCaller,
-    Path(fleet): Path<String>,
+    FleetPath(fleet): FleetPath,
     Query(query): Query<DiffQuery>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
     if query.to.is_some() {
         return Err(ApiError::bad_request(
             "bad-query",
@@ -385,10 +384,9 @@ pub(super) fn version<'a>(
 )]
 pub async fn export(
     State(api): State<Arc<ApiContext>>,
-    Path((fleet, number)): Path<(String, u64)>,
+    FleetItemPath(fleet, number): FleetItemPath<u64>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
     let view = read_state(&api, &read, &[WatchTopic::Versions]).await?;
     let version = version(&view.state, &fleet, number)?;
     let mut response = (Extension(RevealsSecrets), raw_document(version)?).into_response();

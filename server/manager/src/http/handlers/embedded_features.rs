@@ -2,19 +2,16 @@
 
 use std::sync::Arc;
 
-use axum::{
-    extract::{Path, State},
-    response::Response,
-};
+use axum::{extract::State, response::Response};
 use krakend_api as api;
 use krakend_domain::WatchTopic;
 
-use super::configuration::parse_fleet_name;
 use crate::{
     document::raw_document,
     http::{
         ApiContext,
         openapi::common,
+        path::FleetPath,
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
         server::workers::run_blocking,
@@ -34,10 +31,9 @@ use crate::{
 )]
 pub async fn show(
     State(api): State<Arc<ApiContext>>,
-    Path(fleet): Path<String>,
+    FleetPath(fleet): FleetPath,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
     let view = read_state(&api, &read, &[WatchTopic::Versions]).await?;
     require_fleet(&view.state, &fleet)?;
     let version = view.state.serving_version(&fleet);

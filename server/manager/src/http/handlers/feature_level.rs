@@ -6,7 +6,7 @@ use axum::{
     Json,
     body::Bytes,
     extract::State,
-    http::{HeaderMap, StatusCode},
+    http::StatusCode,
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
@@ -15,14 +15,13 @@ use krakend_raft::supported_level;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
-use super::tokens::parse_json;
 use crate::http::{
     ApiContext,
-    auth::caller::ApiCaller,
+    body::parse_json,
     openapi::common,
     problem::ApiError,
     read::{ReadOptions, json_response, read_state},
-    write,
+    resource::WriteRequest,
 };
 use crate::peer_status::fetch_peer_status;
 
@@ -75,21 +74,16 @@ pub async fn show(
     request_body(content = inline(RaiseFeatureLevelRequest)),
     responses((status = 200, body = api::FeatureLevelRaised)),
 )]
-pub async fn raise(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    headers: HeaderMap,
-    body: Bytes,
-) -> Result<Response, ApiError> {
+pub async fn raise(write: WriteRequest, body: Bytes) -> Result<Response, ApiError> {
     let params: RaiseFeatureLevelRequest = parse_json(&body, "{\"level\": NUMBER}")?;
     let command = Command::RaiseFeatureLevel {
         level: params.level,
-        by: caller.name.clone(),
+        by: write.author(),
     };
     let fingerprint: [&[u8]; 2] = [b"POST feature level", &body];
-    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
+    let written = write.propose(&fingerprint, command).await?;
     // Requesting a level that the group has already reached changes nothing.
-    let current = api.group.inspect(|state| state.meta().feature_level);
+    let current = write.api.group.inspect(|state| state.meta().feature_level);
     let level = params.level.max(current);
     let body = api::FeatureLevelRaised { level };
     Ok(written.with_headers((StatusCode::OK, Json(body)).into_response()))

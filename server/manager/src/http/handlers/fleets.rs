@@ -3,28 +3,30 @@
 use std::sync::Arc;
 
 use axum::{
-    extract::{Path, Query, State},
-    http::{HeaderMap, StatusCode},
+    extract::{Query, State},
+    http::StatusCode,
     response::{IntoResponse, Response},
 };
 use krakend_alerting::RollbackAdvice;
 use krakend_api as api;
 use krakend_domain::{
-    ClusterState, Command, CommandError, CommandOutput, FleetName, FleetRecord, GatewayKind,
-    NodeState, ResourceKey, WatchTopic,
+    ClusterState, Command, CommandOutput, FleetName, FleetRecord, GatewayKind, NodeState,
+    ResourceKey, WatchTopic,
 };
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use super::{configuration::parse_fleet_name, staged, tokens::IdCursorQuery};
+use super::staged;
 use crate::alarm_rules::health;
 use crate::http::{
     ApiContext,
     auth::caller::ApiCaller,
     openapi::common,
-    precondition::{propose_update, resource_response},
+    page::IdCursorQuery,
+    path::FleetPath,
     problem::ApiError,
     read::{ReadOptions, json_response, read_state},
+    resource::{ResourceRead, WriteRequest},
     to_api,
 };
 
@@ -67,29 +69,19 @@ pub async fn list(
     params(common::Fleet, common::Read),
     responses((status = 200, body = api::Fleet)),
 )]
-pub async fn show(
-    State(api): State<Arc<ApiContext>>,
-    Path(fleet): Path<String>,
-    read: ReadOptions,
-) -> Result<Response, ApiError> {
-    let name = parse_fleet_name(&fleet)?;
-    let view = read_state(&api, &read, &[WatchTopic::Fleets, WatchTopic::Nodes]).await?;
-    let mut found = page(
-        &view.state,
-        |fleet| *fleet == name,
-        |fleet| health::of_fleet(&api.alarms, &view.state, fleet).rollback_advice,
-        &IdCursorQuery::default(),
-    );
-    let fleet = found
-        .fleets
-        .pop()
-        .ok_or_else(|| CommandError::NoSuchFleet(name.clone()))?;
-    Ok(resource_response(
-        &api,
-        &view,
-        &ResourceKey::Fleet(name),
-        fleet,
-    ))
+pub async fn show(FleetPath(fleet): FleetPath, read: ResourceRead) -> Result<Response, ApiError> {
+    read.show(ResourceKey::Fleet(fleet.clone()), |state| {
+        let advice =
+            |fleet: &FleetName| health::of_fleet(&read.api.alarms, state, fleet).rollback_advice;
+        let mut found = page(
+            state,
+            |name| *name == fleet,
+            advice,
+            &IdCursorQuery::default(),
+        );
+        found.fleets.pop()
+    })
+    .await
 }
 
 /// Builds one page of the fleet list.
@@ -184,13 +176,12 @@ pub struct CreateFleetQuery {
     ),
 )]
 pub async fn create(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path(fleet): Path<String>,
+    FleetPath(fleet): FleetPath,
     Query(query): Query<CreateFleetQuery>,
-    headers: HeaderMap,
+    write: WriteRequest,
 ) -> Result<Response, ApiError> {
-    let (name, by) = (parse_fleet_name(&fleet)?, caller.name.clone());
+    let name = fleet.clone();
+    let by = write.author();
     let gateway = match query.gateway.as_deref() {
         None => None,
         Some("krakend") => Some(GatewayKind::Krakend),
@@ -207,10 +198,9 @@ pub async fn create(
         Some(gateway) => Command::DeclareFleet { name, gateway, by },
     };
     let declared = query.gateway.unwrap_or_default();
-    let fingerprint: [&[u8]; 3] = [b"PUT fleet", fleet.as_bytes(), declared.as_bytes()];
-    let fingerprint = &fingerprint[..if declared.is_empty() { 2 } else { 3 }];
-    let resource = ResourceKey::Fleet(parse_fleet_name(&fleet)?);
-    let written = propose_update(&api, &caller, &headers, fingerprint, resource, command).await?;
+    let written = write
+        .set(ResourceKey::Fleet(fleet), declared.as_bytes(), command)
+        .await?;
     let status = match written.output {
         CommandOutput::Unchanged => StatusCode::OK,
         _ => StatusCode::CREATED,
@@ -229,19 +219,14 @@ pub async fn create(
     responses((status = 204, description = "Removed")),
 )]
 pub async fn remove(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path(fleet): Path<String>,
-    headers: HeaderMap,
+    FleetPath(fleet): FleetPath,
+    write: WriteRequest,
 ) -> Result<Response, ApiError> {
     let command = Command::RemoveFleet {
-        name: parse_fleet_name(&fleet)?,
-        by: caller.name.clone(),
+        name: fleet.clone(),
+        by: write.author(),
     };
-    let fingerprint: [&[u8]; 2] = [b"DELETE fleet", fleet.as_bytes()];
-    let resource = ResourceKey::Fleet(parse_fleet_name(&fleet)?);
-    let written = propose_update(&api, &caller, &headers, &fingerprint, resource, command).await?;
-    Ok(written.no_content())
+    write.remove(ResourceKey::Fleet(fleet), command).await
 }
 
 #[cfg(test)]

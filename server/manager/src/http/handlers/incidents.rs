@@ -3,18 +3,15 @@
 use std::sync::Arc;
 
 use axum::{
-    Json,
     body::Bytes,
     extract::{Path, Query, State},
-    http::HeaderMap,
-    response::{IntoResponse, Response},
+    response::Response,
 };
 use krakend_api as api;
 use krakend_domain::{Command, FleetName, Incident, IncidentCommand, WatchTopic};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use super::{configuration::parse_fleet_name, tokens::parse_json_object};
 use crate::{
     alarm_rules::incident_view,
     clock::parse_rfc3339,
@@ -22,11 +19,12 @@ use crate::{
     http::{
         ApiContext,
         auth::caller::ApiCaller,
-        middleware::deadline::request_deadline,
+        body::parse_json_object,
         openapi::common,
+        path::parse_fleet_name,
         problem::ApiError,
-        read::{ReadOptions, json_response, linearizable, read_state},
-        write,
+        read::{ReadOptions, json_response, read_state},
+        resource::WriteRequest,
     },
 };
 
@@ -167,23 +165,15 @@ pub async fn show(
     responses((status = 200, body = api::Incident)),
 )]
 pub async fn acknowledge(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
     Path(id): Path<String>,
-    headers: HeaderMap,
+    write: WriteRequest,
 ) -> Result<Response, ApiError> {
-    let (id, by) = (parse_id(&id)?, caller.name.clone());
-    change(
-        &api,
-        &caller,
-        &headers,
-        IncidentCommand::SetAcknowledged {
-            id,
-            is_acknowledged: true,
-            by,
-        },
-    )
-    .await
+    let command = IncidentCommand::SetAcknowledged {
+        id: parse_id(&id)?,
+        is_acknowledged: true,
+        by: write.author(),
+    };
+    change(&write, command).await
 }
 
 /// Withdraw an incident's acknowledgement
@@ -195,23 +185,15 @@ pub async fn acknowledge(
     responses((status = 200, body = api::Incident)),
 )]
 pub async fn unacknowledge(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
     Path(id): Path<String>,
-    headers: HeaderMap,
+    write: WriteRequest,
 ) -> Result<Response, ApiError> {
-    let (id, by) = (parse_id(&id)?, caller.name.clone());
-    change(
-        &api,
-        &caller,
-        &headers,
-        IncidentCommand::SetAcknowledged {
-            id,
-            is_acknowledged: false,
-            by,
-        },
-    )
-    .await
+    let command = IncidentCommand::SetAcknowledged {
+        id: parse_id(&id)?,
+        is_acknowledged: false,
+        by: write.author(),
+    };
+    change(&write, command).await
 }
 
 /// Silence an incident for a time
@@ -226,26 +208,18 @@ pub async fn unacknowledge(
     responses((status = 200, body = api::Incident)),
 )]
 pub async fn silence(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
     Path(id): Path<String>,
-    headers: HeaderMap,
+    write: WriteRequest,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let (id, by) = (parse_id(&id)?, caller.name.clone());
+    let id = parse_id(&id)?;
     let request: api::SilenceRequest = parse_json_object(&body, "{\"duration_s\"}")?;
-    let duration_ms = Some(silence_duration_ms(request.duration_s)?);
-    change(
-        &api,
-        &caller,
-        &headers,
-        IncidentCommand::SetSilence {
-            id,
-            duration_ms,
-            by,
-        },
-    )
-    .await
+    let command = IncidentCommand::SetSilence {
+        id,
+        duration_ms: Some(silence_duration_ms(request.duration_s)?),
+        by: write.author(),
+    };
+    change(&write, command).await
 }
 
 /// End an incident's silence
@@ -256,39 +230,21 @@ pub async fn silence(
     params(("incident" = u64, Path, example = 1), common::Write),
     responses((status = 200, body = api::Incident)),
 )]
-pub async fn unsilence(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path(id): Path<String>,
-    headers: HeaderMap,
-) -> Result<Response, ApiError> {
-    let (id, by) = (parse_id(&id)?, caller.name.clone());
-    change(
-        &api,
-        &caller,
-        &headers,
-        IncidentCommand::SetSilence {
-            id,
-            duration_ms: None,
-            by,
-        },
-    )
-    .await
+pub async fn unsilence(Path(id): Path<String>, write: WriteRequest) -> Result<Response, ApiError> {
+    let command = IncidentCommand::SetSilence {
+        id: parse_id(&id)?,
+        duration_ms: None,
+        by: write.author(),
+    };
+    change(&write, command).await
 }
 
 /// Proposes an operator's command, and responds with the changed incident.
-async fn change(
-    api: &ApiContext,
-    caller: &ApiCaller,
-    headers: &HeaderMap,
-    command: IncidentCommand,
-) -> Result<Response, ApiError> {
+async fn change(write: &WriteRequest, command: IncidentCommand) -> Result<Response, ApiError> {
     let id = command.operator_target().unwrap_or_default();
     let fingerprint = postcard::to_stdvec(&command).unwrap_or_default();
     let command = Command::Incident(Box::new(command));
-    let written =
-        write::propose(api, caller, headers, &[b"incident", &fingerprint], command).await?;
-    let view = linearizable(api, request_deadline(headers)?).await?;
-    let incident = incident_view(&api.alarms, &view).to_api(view.state.incident(id)?);
-    Ok(written.with_headers(Json(incident).into_response()))
+    let written = write.propose(&[b"incident", &fingerprint], command).await?;
+    let view = write.view().await?;
+    Ok(written.json(incident_view(&write.api.alarms, &view).to_api(view.state.incident(id)?)))
 }

@@ -17,17 +17,17 @@ use serde::Deserialize;
 use utoipa::ToSchema;
 use uuid::Uuid;
 
-use super::{
-    configuration::parse_fleet_name,
-    tokens::{IdCursorQuery, created_token, expiry_from_ttl, parse_json, token_text_gone_error},
-};
+use super::tokens::{created_token, expiry_from_ttl, token_text_gone_error};
 use crate::{
     clock::{self, rfc3339},
     http::{
         ApiContext,
         auth::caller::ApiCaller,
+        body::parse_json,
         middleware::deadline::request_deadline,
         openapi::common,
+        page::IdCursorQuery,
+        path::parse_fleet_name,
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
         write::{self, CommittedWrite},

@@ -6,7 +6,7 @@ use axum::{
     Json,
     body::Bytes,
     extract::{Path, State},
-    http::{HeaderMap, StatusCode},
+    http::StatusCode,
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
@@ -21,11 +21,11 @@ use crate::{
     clock::rfc3339,
     http::{
         ApiContext,
-        auth::caller::ApiCaller,
+        body::parse_json,
         openapi::common,
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
-        write,
+        resource::WriteRequest,
     },
 };
 
@@ -102,16 +102,11 @@ fn keyring_status(api: &ApiContext, state: &ClusterState) -> api::KeyringStatus 
     request_body(content = inline(Option<InstallGossipKeyRequest>)),
     responses((status = 201, body = api::GossipKeyInstalled)),
 )]
-pub async fn install(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    headers: HeaderMap,
-    body: Bytes,
-) -> Result<Response, ApiError> {
+pub async fn install(write: WriteRequest, body: Bytes) -> Result<Response, ApiError> {
     let params: InstallGossipKeyRequest = if body.is_empty() {
         InstallGossipKeyRequest::default()
     } else {
-        super::tokens::parse_json(&body, "{\"encrypt\"?: true}")?
+        parse_json(&body, "{\"encrypt\"?: true}")?
     };
     let salt: [u8; 32] = rand::random();
     let digest = Sha256::digest(salt);
@@ -119,20 +114,20 @@ pub async fn install(
     id.0.copy_from_slice(&digest[..8]);
     let record = GossipKeyRecord {
         id,
-        secret: api.trust.ring().in_use().id,
+        secret: write.api.trust.ring().in_use().id,
         salt,
         encrypts: params.encrypt,
         installed_ms: 0,
-        by: caller.name.clone(),
+        by: write.author(),
         revision: 0,
     };
     let fingerprint: [&[u8]; 2] = [b"POST keyring", &body];
     let command = Command::InstallGossipKey(record);
-    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
+    let written = write.propose(&fingerprint, command).await?;
     let installed = if written.replayed {
         // A replayed request did not install the key generated above. The audit trail names the key that the first attempt
         // installed.
-        let state = api.group.stale().state;
+        let state = write.api.group.stale().state;
         let mut trail = state
             .audit_chain(AuditTrail::Writes)
             .records_from(written.index);
@@ -157,19 +152,14 @@ pub async fn install(
     ),
     responses((status = 200, body = api::GossipKeyInUse)),
 )]
-pub async fn activate(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path(key): Path<String>,
-    headers: HeaderMap,
-) -> Result<Response, ApiError> {
+pub async fn activate(Path(key): Path<String>, write: WriteRequest) -> Result<Response, ApiError> {
     let id = parse_key_id(&key)?;
     let command = Command::UseGossipKey {
         id,
-        by: caller.name.clone(),
+        by: write.author(),
     };
     let fingerprint: [&[u8]; 2] = [b"POST keyring use", key.as_bytes()];
-    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
+    let written = write.propose(&fingerprint, command).await?;
     let in_use = GossipKeyring::key_name(id);
     let body = api::GossipKeyInUse { in_use };
     Ok(written.with_headers((StatusCode::OK, Json(body)).into_response()))
@@ -186,19 +176,14 @@ pub async fn activate(
     ),
     responses((status = 200, body = api::GossipKeyRemoved)),
 )]
-pub async fn remove(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path(key): Path<String>,
-    headers: HeaderMap,
-) -> Result<Response, ApiError> {
+pub async fn remove(Path(key): Path<String>, write: WriteRequest) -> Result<Response, ApiError> {
     let id = parse_key_id(&key)?;
     let command = Command::RemoveGossipKey {
         id,
-        by: caller.name.clone(),
+        by: write.author(),
     };
     let fingerprint: [&[u8]; 2] = [b"DELETE keyring", key.as_bytes()];
-    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
+    let written = write.propose(&fingerprint, command).await?;
     let removed = GossipKeyring::key_name(id);
     let body = api::GossipKeyRemoved { removed };
     Ok(written.with_headers((StatusCode::OK, Json(body)).into_response()))

@@ -6,10 +6,10 @@ use axum::{
     Json,
     body::Bytes,
     extract::State,
-    http::{HeaderMap, StatusCode},
+    http::StatusCode,
     response::{IntoResponse, Response},
 };
-use krakend_domain::{Command, CommandOutput, LicenseRecord, ResourceKey, WatchTopic};
+use krakend_domain::{Command, CommandOutput, LicenseRecord, ResourceKey};
 use krakend_raft::ProposeError;
 use serde::Deserialize;
 use utoipa::ToSchema;
@@ -18,12 +18,10 @@ use crate::{
     clock,
     http::{
         ApiContext,
-        auth::caller::ApiCaller,
         middleware::deadline::request_deadline,
         openapi::common,
-        precondition::{propose_update, resource_response},
         problem::ApiError,
-        read::{ReadOptions, read_state},
+        resource::{ResourceRead, WriteRequest},
         to_api, write,
     },
     licensing::{self, LicenseVoteError},
@@ -44,21 +42,14 @@ struct InstallLicenseRequest {
     params(common::Read),
     responses((status = 200, body = krakend_api::License)),
 )]
-pub async fn show(
-    State(api): State<Arc<ApiContext>>,
-    read: ReadOptions,
-) -> Result<Response, ApiError> {
-    let view = read_state(
-        &api,
-        &read,
-        &[WatchTopic::License, WatchTopic::Nodes, WatchTopic::Clock],
-    )
-    .await?;
-    let body = krakend_api::License {
-        signed_with: licensing::signed_with(&api.licensing, &view.state),
-        ..to_api::license(&view.state, clock::group_time_ms(&view.state))
-    };
-    Ok(resource_response(&api, &view, &ResourceKey::License, body))
+pub async fn show(read: ResourceRead) -> Result<Response, ApiError> {
+    read.show(ResourceKey::License, |state| {
+        Some(krakend_api::License {
+            signed_with: licensing::signed_with(&read.api.licensing, state),
+            ..to_api::license(state, clock::group_time_ms(state))
+        })
+    })
+    .await
 }
 
 /// Install a licence
@@ -72,35 +63,33 @@ pub async fn show(
     request_body(content = inline(InstallLicenseRequest), description = "Compact JWS"),
     responses((status = 200, body = krakend_api::License)),
 )]
-pub async fn install(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    headers: HeaderMap,
-    body: Bytes,
-) -> Result<Response, ApiError> {
+pub async fn install(write: WriteRequest, body: Bytes) -> Result<Response, ApiError> {
+    let WriteRequest {
+        api,
+        caller,
+        headers,
+    } = &write;
     let install = parse_body(&body)?;
-    let fingerprint: [&[u8]; 2] = [b"PUT license", &body];
     let verified = match licensing::collect_votes(&api.licensing, &install.token).await {
         Ok(verified) => verified,
         Err(error) => {
             // A retry of a successful installation gets its original response, even if the licence has since expired.
-            let replayed = write::previous_result(&api, &caller, &headers, &fingerprint).await;
-            return installed_response(&replayed.ok_or_else(|| install_error(&api, &error))??);
+            let replayed =
+                write::previous_result(api, caller, headers, &[b"PUT license", &body]).await;
+            return installed_response(&replayed.ok_or_else(|| install_error(api, &error))??);
         }
     };
     if let Some(to) = verified.successor {
-        let deadline = request_deadline(&headers)?;
+        let deadline = request_deadline(headers)?;
         api.group.transfer_leadership(to, deadline).await?;
     }
     let command = Command::InstallLicense(LicenseRecord {
         claims: verified.license.claims,
         token: install.token.trim().into(),
-        installed_by: caller.name.clone(),
+        installed_by: write.author(),
         installed_ms: 0,
     });
-    let resource = ResourceKey::License;
-    let written = propose_update(&api, &caller, &headers, &fingerprint, resource, command).await?;
-    installed_response(&written)
+    installed_response(&write.set(ResourceKey::License, &body, command).await?)
 }
 
 /// Check whether a licence would be accepted, without installing it
@@ -184,25 +173,9 @@ fn installed_response(written: &write::CommittedWrite) -> Result<Response, ApiEr
     params(common::Update),
     responses((status = 204)),
 )]
-pub async fn remove(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    headers: HeaderMap,
-) -> Result<Response, ApiError> {
-    let command = Command::RemoveLicense {
-        by: caller.name.clone(),
-    };
-    let resource = ResourceKey::License;
-    let written = propose_update(
-        &api,
-        &caller,
-        &headers,
-        &[b"DELETE license"],
-        resource,
-        command,
-    )
-    .await?;
-    Ok(written.no_content())
+pub async fn remove(write: WriteRequest) -> Result<Response, ApiError> {
+    let command = Command::RemoveLicense { by: write.author() };
+    write.remove(ResourceKey::License, command).await
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use axum::{
     extract::{Path, Query, State},
-    http::HeaderMap,
     response::Response,
 };
 use krakend_api as api;
@@ -13,16 +12,17 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 use uuid::Uuid;
 
-use super::configuration::parse_fleet_name;
 use crate::{
     clock::rfc3339,
     http::{
         ApiContext,
         auth::caller::ApiCaller,
         openapi::common,
+        path::parse_fleet_name,
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
-        to_api, write,
+        resource::WriteRequest,
+        to_api,
     },
 };
 
@@ -225,11 +225,9 @@ pub struct RemoveNodeQuery {
     responses((status = 204)),
 )]
 pub async fn remove(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
     Path(id): Path<String>,
     Query(query): Query<RemoveNodeQuery>,
-    headers: HeaderMap,
+    write: WriteRequest,
 ) -> Result<Response, ApiError> {
     let node_id = parse_node_id(&id)?;
     let (command, action): (_, &[u8]) = if query.revoke {
@@ -239,7 +237,7 @@ pub async fn remove(
         (Command::LeaveNode { node_id, hold_seat }, b"DELETE node")
     };
     let fingerprint = [action, id.as_bytes()];
-    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
+    let written = write.propose(&fingerprint, command).await?;
     Ok(written.no_content())
 }
 

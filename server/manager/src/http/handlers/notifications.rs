@@ -16,20 +16,19 @@ use krakend_domain::{
     ResourceKey, TokenRole, WatchTopic, is_label_key,
 };
 
-use super::{
-    retain::RetainQuery,
-    tokens::{IdCursorQuery, parse_json_object},
-};
+use super::retain::RetainQuery;
 use crate::{
     clock::{group_time_ms, rfc3339},
     http::{
         ApiContext,
         auth::caller::ApiCaller,
+        body::parse_json_object,
         middleware::deadline::request_deadline,
         openapi::common,
-        precondition::{propose_update, resource_response},
+        page::IdCursorQuery,
         problem::ApiError,
         read::{ReadOptions, json_response, linearizable, read_state},
+        resource::{ResourceRead, WriteRequest},
         write,
     },
     incidents::to_api_severity,
@@ -132,22 +131,20 @@ pub async fn list(
     responses((status = 200, body = api::Destination)),
 )]
 pub async fn show(
-    State(api): State<Arc<ApiContext>>,
     caller: ApiCaller,
     Path(name): Path<String>,
-    read: ReadOptions,
+    read: ResourceRead,
 ) -> Result<Response, ApiError> {
-    let view = read_state(&api, &read, &[WatchTopic::Incidents]).await?;
+    let resource = ResourceKey::Destination(name.clone());
+    let view = read.view(&resource).await?;
     let destination = find(&view.state, &name)?;
     if !is_visible(&caller, destination) {
         return Err(CommandError::NoSuchDestination(name).into());
     }
-    let body = to_api(&view.state, &caller, &name, destination);
-    Ok(resource_response(
-        &api,
+    Ok(read.respond(
         &view,
-        &ResourceKey::Destination(name),
-        body,
+        &resource,
+        to_api(&view.state, &caller, &name, destination),
     ))
 }
 
@@ -172,11 +169,9 @@ fn retain_hidden(request: &mut api::DestinationRequest, stored: &DestinationConf
     responses((status = 200, body = api::StoredDestination)),
 )]
 pub async fn set(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
     Path(name): Path<String>,
     Query(query): Query<RetainQuery>,
-    headers: HeaderMap,
+    write: WriteRequest,
     body: Bytes,
 ) -> Result<Response, ApiError> {
     if !is_label_key(&name) {
@@ -187,7 +182,7 @@ pub async fn set(
     let mut request: api::DestinationRequest =
         parse_json_object(&body, "{\"url\", \"format\"?, \"fleets\"?, \"severity\"?}")?;
     let has_key = request.key.is_some();
-    let before = linearizable(&api, request_deadline(&headers)?).await?;
+    let before = write.view().await?;
     let previous = before.state.destination(&name).map(|it| &it.config);
     if query.retain
         && let Some(stored) = previous
@@ -197,10 +192,10 @@ pub async fn set(
     let previous_key = previous.and_then(|it| it.key.clone());
     let command = notifications::destination_command(&before.state, &name, request, previous)
         .map_err(|error| bad_destination(error.to_string()))?;
-    let fingerprint: [&[u8]; 3] = [b"PUT destination", name.as_bytes(), &body];
-    let resource = ResourceKey::Destination(name.clone());
-    let written = propose_update(&api, &caller, &headers, &fingerprint, resource, command).await?;
-    let view = linearizable(&api, request_deadline(&headers)?).await?;
+    let written = write
+        .set(ResourceKey::Destination(name.clone()), &body, command)
+        .await?;
+    let view = write.view().await?;
     let stored = find(&view.state, &name)?;
     let signing_key = stored
         .config
@@ -208,10 +203,10 @@ pub async fn set(
         .as_ref()
         .filter(|_| !has_key && stored.config.key != previous_key);
     let body = api::StoredDestination {
-        destination: to_api(&view.state, &caller, &name, stored),
+        destination: to_api(&view.state, &write.caller, &name, stored),
         signing_key: signing_key.map(|it| it.0.clone()),
     };
-    Ok(written.with_headers(Json(body).into_response()))
+    Ok(written.json(body))
 }
 
 /// Remove a destination
@@ -224,28 +219,12 @@ pub async fn set(
     params(("name" = String, Path, example = "on-call"), common::Update),
     responses((status = 204, description = "The destination is removed")),
 )]
-pub async fn remove(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path(name): Path<String>,
-    headers: HeaderMap,
-) -> Result<Response, ApiError> {
-    let command = NotificationCommand::SetDestination {
+pub async fn remove(Path(name): Path<String>, write: WriteRequest) -> Result<Response, ApiError> {
+    let command = Command::Notification(Box::new(NotificationCommand::SetDestination {
         name: name.clone(),
         config: None,
-    };
-    let fingerprint: [&[u8]; 2] = [b"DELETE destination", name.as_bytes()];
-    let resource = ResourceKey::Destination(name.clone());
-    let written = propose_update(
-        &api,
-        &caller,
-        &headers,
-        &fingerprint,
-        resource,
-        Command::Notification(Box::new(command)),
-    )
-    .await?;
-    Ok(written.no_content())
+    }));
+    write.remove(ResourceKey::Destination(name), command).await
 }
 
 /// Send a test notification

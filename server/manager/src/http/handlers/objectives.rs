@@ -5,9 +5,9 @@ use std::sync::Arc;
 use axum::{
     Json,
     body::Bytes,
-    extract::{Path, Query, State},
-    http::{HeaderMap, StatusCode},
-    response::{IntoResponse, Response},
+    extract::{Query, State},
+    http::StatusCode,
+    response::Response,
 };
 use krakend_alerting::preview_objective;
 use krakend_api as api;
@@ -17,21 +17,18 @@ use krakend_domain::{
 };
 
 use super::teams::TeamFilter;
-use super::{
-    configuration::parse_fleet_name,
-    tokens::{IdCursorQuery, parse_json_object},
-};
 use crate::{
     alarm_rules::health,
     clock::{self, rfc3339},
     http::{
         ApiContext,
-        auth::caller::ApiCaller,
-        middleware::deadline::request_deadline,
+        body::parse_json_object,
         openapi::common,
-        precondition::{not_found, propose_update, resource_response},
+        page::IdCursorQuery,
+        path::{FleetItemPath, FleetPath},
         problem::ApiError,
-        read::{ReadOptions, json_response, linearizable, read_state},
+        read::{ReadOptions, json_response, read_state},
+        resource::{ResourceRead, WriteRequest, not_found},
         server::workers::run_blocking,
     },
     incidents::{
@@ -130,12 +127,11 @@ async fn describe_one(
 )]
 pub async fn list(
     State(api): State<Arc<ApiContext>>,
-    Path(fleet): Path<String>,
+    FleetPath(fleet): FleetPath,
     Query(query): Query<IdCursorQuery<String>>,
     Query(TeamFilter { team }): Query<TeamFilter>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
     let view = read_state(&api, &read, &[WatchTopic::Incidents]).await?;
     require_fleet(&view.state, &fleet)?;
     let mut objectives = describe(&api, &view.state, &fleet, None).await?;
@@ -160,20 +156,13 @@ pub async fn list(
     responses((status = 200, body = api::Objective)),
 )]
 pub async fn show(
-    State(api): State<Arc<ApiContext>>,
-    Path((fleet, name)): Path<(String, String)>,
-    read: ReadOptions,
+    FleetItemPath(fleet, name): FleetItemPath,
+    read: ResourceRead,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
-    let view = read_state(&api, &read, &[WatchTopic::Incidents]).await?;
-    require_fleet(&view.state, &fleet)?;
-    let body = describe_one(&api, &view.state, &fleet, &name).await?;
-    Ok(resource_response(
-        &api,
-        &view,
-        &ResourceKey::Objective(fleet, name),
-        body,
-    ))
+    let resource = ResourceKey::Objective(fleet.clone(), name.clone());
+    let view = read.view(&resource).await?;
+    let body = describe_one(&read.api, &view.state, &fleet, &name).await?;
+    Ok(read.respond(&view, &resource, body))
 }
 
 /// Add or replace an objective
@@ -188,30 +177,20 @@ pub async fn show(
     responses((status = 200, body = api::Objective)),
 )]
 pub async fn set(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path((fleet, name)): Path<(String, String)>,
-    headers: HeaderMap,
+    FleetItemPath(fleet, name): FleetItemPath,
+    write: WriteRequest,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
     if !is_label_key(&name) {
         return Err(bad_objective(
             "an objective's name has 1 to 63 letters, digits, dots, hyphens or underscores",
         ));
     }
     let command = set_command(&fleet, &name, Some(parse_body(&body)?));
-    let fingerprint: [&[u8]; 4] = [
-        b"PUT objective",
-        fleet.as_str().as_bytes(),
-        name.as_bytes(),
-        &body,
-    ];
     let resource = ResourceKey::Objective(fleet.clone(), name.clone());
-    let written = propose_update(&api, &caller, &headers, &fingerprint, resource, command).await?;
-    let view = linearizable(&api, request_deadline(&headers)?).await?;
-    let stored = describe_one(&api, &view.state, &fleet, &name).await?;
-    Ok(written.with_headers(Json(stored).into_response()))
+    let written = write.set(resource, &body, command).await?;
+    let state = write.view().await?.state;
+    Ok(written.json(describe_one(&write.api, &state, &fleet, &name).await?))
 }
 
 /// Remove an objective
@@ -223,21 +202,13 @@ pub async fn set(
     responses((status = 204, description = "The objective is removed")),
 )]
 pub async fn remove(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path((fleet, name)): Path<(String, String)>,
-    headers: HeaderMap,
+    FleetItemPath(fleet, name): FleetItemPath,
+    write: WriteRequest,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
     let command = set_command(&fleet, &name, None);
-    let fingerprint: [&[u8]; 3] = [
-        b"DELETE objective",
-        fleet.as_str().as_bytes(),
-        name.as_bytes(),
-    ];
-    let resource = ResourceKey::Objective(fleet.clone(), name.clone());
-    let written = propose_update(&api, &caller, &headers, &fingerprint, resource, command).await?;
-    Ok(written.no_content())
+    write
+        .remove(ResourceKey::Objective(fleet, name), command)
+        .await
 }
 
 /// Preview when an objective would have paged in the last 24 hours
@@ -251,10 +222,9 @@ pub async fn remove(
 )]
 pub async fn preview(
     State(api): State<Arc<ApiContext>>,
-    Path(fleet): Path<String>,
+    FleetPath(fleet): FleetPath,
     body: Bytes,
 ) -> Result<Json<api::ObjectivePreview>, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
     let objective = parse_body(&body)?;
     let state = api.group.stale().state;
     require_fleet(&state, &fleet)?;

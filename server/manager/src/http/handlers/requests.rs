@@ -14,10 +14,10 @@ use krakend_gateway::samples::{
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use super::{configuration::parse_fleet_name, incidents::parse_time};
+use super::incidents::parse_time;
 use crate::{
     clock::rfc3339,
-    http::{ApiContext, auth::caller::ApiCaller, problem::ApiError},
+    http::{ApiContext, auth::caller::ApiCaller, path::parse_fleet_name, problem::ApiError},
     nodes::{FleetSearch, FleetSearchResult, SampleOrigin, search_requests},
     publishing::require_fleet,
 };

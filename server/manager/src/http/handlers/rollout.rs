@@ -9,7 +9,7 @@ use std::{
 };
 
 use axum::{
-    extract::{Path, Query, State},
+    extract::{Query, State},
     http::StatusCode,
     response::Response,
 };
@@ -22,13 +22,14 @@ use krakend_raft::StateView;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use super::{configuration::parse_fleet_name, staged::rollout_view};
+use super::staged::rollout_view;
 use crate::peer_status;
 use crate::{
     clock::{self, rfc3339},
     http::{
         ApiContext,
         openapi::common,
+        path::FleetPath,
         problem::ApiError,
         read::{ReadOptions, json_response, parse_wait, read_state},
         to_api,
@@ -64,12 +65,11 @@ pub struct RolloutQuery {
 )]
 pub async fn show(
     State(api): State<Arc<ApiContext>>,
-    Path(fleet): Path<String>,
+    FleetPath(fleet): FleetPath,
     Query(query): Query<RolloutQuery>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     const TOPICS: [WatchTopic; 3] = [WatchTopic::Versions, WatchTopic::Nodes, WatchTopic::Fleets];
-    let fleet = parse_fleet_name(&fleet)?;
     let deadline = match (&query.wait, query.index) {
         (Some(wait), None) => Some(Instant::now() + parse_wait(wait)?),
         _ => None,

@@ -24,6 +24,7 @@ use crate::{
     http::{
         ApiContext,
         auth::caller::ApiCaller,
+        body::parse_json,
         openapi::common,
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
@@ -244,7 +245,7 @@ pub async fn rotate(
     let params: RotateSecretRequest = if body.is_empty() {
         RotateSecretRequest::default()
     } else {
-        super::tokens::parse_json(&body, "{\"to\"?: NAME}")?
+        parse_json(&body, "{\"to\"?: NAME}")?
     };
     let ring = api.trust.ring();
     let id = match &params.to {

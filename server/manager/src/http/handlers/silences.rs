@@ -6,27 +6,25 @@ use axum::{
     Json,
     body::Bytes,
     extract::{Path, Query, State},
-    http::{HeaderMap, StatusCode},
+    http::StatusCode,
     response::{IntoResponse, Response},
 };
 use krakend_alerting::matches_incident;
 use krakend_api as api;
 use krakend_domain::{AlertingCommand, ClusterState, Command, FleetName, LabelSilence, WatchTopic};
 
-use super::{
-    incidents::{parse_time, silence_duration_ms},
-    tokens::{IdCursorQuery, parse_json_object},
-};
+use super::incidents::{parse_time, silence_duration_ms};
 use crate::{
     clock::{group_time_ms, rfc3339},
     http::{
         ApiContext,
         auth::caller::ApiCaller,
-        middleware::deadline::request_deadline,
+        body::parse_json_object,
         openapi::common,
+        page::IdCursorQuery,
         problem::ApiError,
-        read::{ReadOptions, json_response, linearizable, read_state},
-        write,
+        read::{ReadOptions, json_response, read_state},
+        resource::WriteRequest,
     },
     incidents::labels::parse_matchers,
     publishing::require_fleet,
@@ -106,12 +104,7 @@ pub async fn list(
     request_body(content = api::NewSilence),
     responses((status = 201, body = api::Silence), (status = 404)),
 )]
-pub async fn add(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    headers: HeaderMap,
-    body: Bytes,
-) -> Result<Response, ApiError> {
+pub async fn add(write: WriteRequest, body: Bytes) -> Result<Response, ApiError> {
     let request: api::NewSilence = parse_json_object(
         &body,
         "{\"labels\", \"duration_s\", \"starts_at\"?, \"comment\"?}",
@@ -119,7 +112,7 @@ pub async fn add(
     let matchers =
         parse_matchers(request.labels).map_err(|error| bad_silence(error.to_string()))?;
     let fleet = matchers.fleet();
-    caller.require_in_scope(fleet.as_ref())?;
+    write.caller.require_in_scope(fleet.as_ref())?;
     if matchers.0.is_empty() {
         return Err(bad_silence(
             "a silence needs at least one label, such as `host` or `fleet`",
@@ -130,7 +123,7 @@ pub async fn add(
             "a comment has at most {MAX_COMMENT_CHARS} characters"
         )));
     }
-    let state = linearizable(&api, request_deadline(&headers)?).await?.state;
+    let state = write.view().await?.state;
     if let Some(fleet) = &fleet {
         require_fleet(&state, fleet)?;
     }
@@ -148,13 +141,12 @@ pub async fn add(
         matchers,
         starts_ms: starts_ms.max(now),
         ends_ms,
-        by: caller.name.clone(),
+        by: write.author(),
         comment: request.comment,
     };
     let command = Command::Alerting(Box::new(AlertingCommand::AddSilence(silence)));
-    let written =
-        write::propose(&api, &caller, &headers, &[b"POST silence", &body], command).await?;
-    let state = linearizable(&api, request_deadline(&headers)?).await?.state;
+    let written = write.propose(&[b"POST silence", &body], command).await?;
+    let state = write.view().await?.state;
     let id = written.index;
     let body = to_api(&state, id, state.label_silence(id)?);
     Ok(written.with_headers((StatusCode::CREATED, Json(body)).into_response()))
@@ -168,32 +160,22 @@ pub async fn add(
     params(("silence" = u64, Path, example = 1), common::Write),
     responses((status = 204, description = "The silence has ended")),
 )]
-pub async fn end(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path(id): Path<String>,
-    headers: HeaderMap,
-) -> Result<Response, ApiError> {
+pub async fn end(Path(id): Path<String>, write: WriteRequest) -> Result<Response, ApiError> {
     let detail = || format!("the silence is {id:?}: expected its number");
     let id: u64 = id
         .parse()
         .map_err(|_| ApiError::bad_request("bad-id", detail()))?;
-    let state = linearizable(&api, request_deadline(&headers)?).await?.state;
+    let state = write.view().await?.state;
     // A silence's labels never change, so this check cannot be outdated. The request for one that is
     // gone may be a retry.
     let fleet = state
         .label_silence(id)
         .ok()
         .and_then(|silence| silence.matchers.fleet());
-    caller.require_in_scope(fleet.as_ref())?;
+    write.caller.require_in_scope(fleet.as_ref())?;
     let command = Command::Alerting(Box::new(AlertingCommand::EndSilence { id }));
-    let written = write::propose(
-        &api,
-        &caller,
-        &headers,
-        &[b"DELETE silence", &id.to_be_bytes()],
-        command,
-    )
-    .await?;
+    let written = write
+        .propose(&[b"DELETE silence", &id.to_be_bytes()], command)
+        .await?;
     Ok(written.no_content())
 }

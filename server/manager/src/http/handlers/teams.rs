@@ -6,7 +6,7 @@ use axum::{
     Extension,
     body::Bytes,
     extract::{Path, Query, State},
-    http::{HeaderMap, StatusCode},
+    http::StatusCode,
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
@@ -19,18 +19,17 @@ use serde::Deserialize;
 use serde_json::Value;
 use utoipa::IntoParams;
 
-use super::{
-    configuration::parse_fleet_name,
-    tokens::{IdCursorQuery, parse_json_object},
-};
 use crate::{
     http::{
         ApiContext,
         auth::{caller::ApiCaller, guard::RevealsSecrets},
+        body::parse_json_object,
         openapi::common,
-        precondition::{propose_update, resource_response},
+        page::IdCursorQuery,
+        path::{FleetItemPath, FleetPath, parse_fleet_name},
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
+        resource::{ResourceRead, WriteRequest},
         server::workers::run_blocking,
     },
     publishing::{ComposeError, FleetComposer, endpoints_base, require_fleet},
@@ -149,11 +148,10 @@ fn to_api_team(state: &ClusterState, fleet: &FleetName, name: &str, team: &Team)
 )]
 pub async fn list(
     State(api): State<Arc<ApiContext>>,
-    Path(fleet): Path<String>,
+    FleetPath(fleet): FleetPath,
     Query(query): Query<IdCursorQuery<String>>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
     let view = read_state(&api, &read, &TOPICS).await?;
     require_fleet(&view.state, &fleet)?;
     let (page, next_cursor) = query.page(view.state.teams(&fleet), |(name, _)| String::clone(name));
@@ -176,20 +174,18 @@ pub async fn list(
     responses((status = 200, body = api::Team)),
 )]
 pub async fn show(
-    State(api): State<Arc<ApiContext>>,
-    Path(path): Path<TeamPath>,
-    read: ReadOptions,
+    FleetItemPath(fleet, name): FleetItemPath,
+    read: ResourceRead,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&path.fleet)?;
-    let view = read_state(&api, &read, &TOPICS).await?;
-    let team = view.state.require_team(&fleet, &path.team)?;
-    let body = to_api_team(&view.state, &fleet, &path.team, team);
-    Ok(resource_response(
-        &api,
-        &view,
-        &ResourceKey::Team(fleet, path.team),
-        body,
-    ))
+    read.show(ResourceKey::Team(fleet.clone(), name.clone()), |state| {
+        Some(to_api_team(
+            state,
+            &fleet,
+            &name,
+            state.team(&fleet, &name)?,
+        ))
+    })
+    .await
 }
 
 /// Add a team, or replace its grant
@@ -204,29 +200,17 @@ pub async fn show(
     responses((status = 204, description = "The team is stored"), (status = 404)),
 )]
 pub async fn set(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path(path): Path<TeamPath>,
-    headers: HeaderMap,
+    FleetItemPath(fleet, name): FleetItemPath,
+    write: WriteRequest,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&path.fleet)?;
     let shape =
         "{\"prefixes\", \"hosts\", \"secrets\"?, \"required\"?, \"exempt\"?, \"namespaces\"?}";
-    let command = set_command(
-        &fleet,
-        &path.team,
-        parse_json_object(&body, shape)?,
-        &caller.name,
-    )?;
-    let fingerprint: [&[u8]; 4] = [
-        b"PUT team",
-        path.fleet.as_bytes(),
-        path.team.as_bytes(),
-        &body,
-    ];
-    let resource = ResourceKey::Team(fleet, path.team.clone());
-    let written = propose_update(&api, &caller, &headers, &fingerprint, resource, command).await?;
+    let grant = parse_json_object(&body, shape)?;
+    let command = set_command(&fleet, &name, grant, &write.caller.name)?;
+    let written = write
+        .set(ResourceKey::Team(fleet, name), &body, command)
+        .await?;
     Ok(written.no_content())
 }
 
@@ -241,17 +225,11 @@ pub async fn set(
     responses((status = 204, description = "The team is removed")),
 )]
 pub async fn remove(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path(path): Path<TeamPath>,
-    headers: HeaderMap,
+    FleetItemPath(fleet, name): FleetItemPath,
+    write: WriteRequest,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&path.fleet)?;
-    let command = removal_command(&fleet, &path.team, &caller.name);
-    let fingerprint: [&[u8]; 3] = [b"DELETE team", path.fleet.as_bytes(), path.team.as_bytes()];
-    let resource = ResourceKey::Team(fleet, path.team.clone());
-    let written = propose_update(&api, &caller, &headers, &fingerprint, resource, command).await?;
-    Ok(written.no_content())
+    let command = removal_command(&fleet, &name, &write.caller.name);
+    write.remove(ResourceKey::Team(fleet, name), command).await
 }
 
 #[derive(Deserialize, IntoParams)]

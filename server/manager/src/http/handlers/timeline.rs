@@ -11,7 +11,7 @@ use krakend_domain::{ClusterEvent, EventKind, FleetName, HOUR_MS, MINUTE_MS, Mil
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use super::{configuration::parse_fleet_name, incidents::parse_time};
+use super::incidents::parse_time;
 use crate::{
     alarm_rules::incident_view,
     clock::rfc3339,
@@ -19,6 +19,7 @@ use crate::{
         ApiContext,
         auth::caller::ApiCaller,
         openapi::common,
+        path::parse_fleet_name,
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
         to_api,

@@ -1,4 +1,4 @@
-//! Handlers that list, create and revoke API tokens, and helpers for pagination and JSON request bodies.
+//! Handlers that list, create and revoke API tokens.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -14,21 +14,24 @@ use krakend_domain::{
     ClusterState, Command, CommandError, CommandOutput, IdentityCommand, NewToken, TeamMemberships,
     TokenRecord, TokenRole, TokenScope, WatchTopic,
 };
-use serde::{Deserialize, de::DeserializeOwned};
-use serde_json::Value;
+use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
 
-use super::{configuration::parse_fleet_name, join_tokens, sign_in::identity_command};
+use super::{join_tokens, sign_in::identity_command};
 use crate::{
     clock::{self, rfc3339},
     http::{
         ApiContext,
         auth::{authenticate::token_digest, caller::ApiCaller},
+        body::parse_json,
         middleware::deadline::request_deadline,
         openapi::common,
+        page::IdCursorQuery,
+        path::parse_fleet_name,
         problem::ApiError,
         read::{ReadOptions, json_response, linearizable, read_state},
+        resource::WriteRequest,
         to_api,
         write::{self, CommittedWrite},
     },
@@ -67,31 +70,6 @@ struct CreateTokenRequest {
     /// Maximum concurrent requests, per manager
     #[schema(minimum = 1, maximum = 100000)]
     concurrent: Option<u32>,
-}
-
-/// Pagination parameters of a list that is sorted by ids of type `I`.
-#[derive(Debug, Default, Deserialize)]
-pub struct IdCursorQuery<I = Uuid> {
-    /// Id after which the page begins.
-    cursor: Option<I>,
-    limit: Option<usize>,
-}
-
-impl<I: PartialOrd + ToString> IdCursorQuery<I> {
-    /// Returns one page of records, which must be sorted by id, and the cursor of the next page.
-    pub fn page<R>(
-        &self,
-        records: impl Iterator<Item = R>,
-        id: impl Fn(&R) -> I,
-    ) -> (Vec<R>, Option<String>) {
-        let limit = self.limit.unwrap_or(1_000).clamp(1, 1_000);
-        let after = |it: &R| self.cursor.as_ref().is_none_or(|cursor| id(it) > *cursor);
-        let mut page: Vec<_> = records.filter(after).take(limit + 1).collect();
-        let more = page.len() > limit;
-        page.truncate(limit);
-        let next = page.last().filter(|_| more).map(|it| id(it).to_string());
-        (page, next)
-    }
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -363,19 +341,17 @@ pub fn created_token(written: &CommittedWrite) -> Result<(Uuid, Option<u64>), Ap
     params(("id" = String, Path, format = "uuid"), common::Write),
     responses((status = 204)),
 )]
-pub async fn revoke(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path(id): Path<Uuid>,
-    headers: HeaderMap,
-) -> Result<Response, ApiError> {
-    if !caller.fleets().is_empty() {
-        let state = linearizable(&api, request_deadline(&headers)?).await?.state;
-        caller.require_in_scope(state.join_token(id).and_then(join_tokens::fleet_of))?;
+pub async fn revoke(Path(id): Path<Uuid>, write: WriteRequest) -> Result<Response, ApiError> {
+    if !write.caller.fleets().is_empty() {
+        let state = write.view().await?.state;
+        write
+            .caller
+            .require_in_scope(state.join_token(id).and_then(join_tokens::fleet_of))?;
     }
     let is_provisioned =
         |it: &TokenRecord| it.id == id && it.created_by == crate::provision::TOKEN_AUTHOR;
-    if api
+    if write
+        .api
         .group
         .inspect(|state| state.tokens().any(is_provisioned))
     {
@@ -386,57 +362,11 @@ pub async fn revoke(
     }
     let command = Command::RevokeToken {
         id,
-        by: caller.name.clone(),
+        by: write.author(),
     };
     let fingerprint: [&[u8]; 2] = [b"DELETE token", id.as_bytes()];
-    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
+    let written = write.propose(&fingerprint, command).await?;
     Ok(written.no_content())
-}
-
-pub fn parse_json<T: DeserializeOwned>(body: &[u8], expected_shape: &str) -> Result<T, ApiError> {
-    let parsed = serde_json::from_slice(body).or_else(|error| {
-        let value = serde_json::from_slice(body).map(normalize_integers);
-        value.and_then(serde_json::from_value).map_err(|_| error)
-    });
-    parsed.map_err(|error| {
-        ApiError::bad_request(
-            "malformed",
-            format!("the body must be {expected_shape}: {error}"),
-        )
-    })
-}
-
-/// Like [`parse_json`], but rejects arrays. Use it for bodies whose fields are all optional, which serde would otherwise fill
-/// from an array by position.
-pub fn parse_json_object<T: DeserializeOwned>(
-    body: &[u8],
-    expected_shape: &str,
-) -> Result<T, ApiError> {
-    if body.trim_ascii_start().starts_with(b"[") {
-        let text = format!("the body must be {expected_shape}, not an array");
-        return Err(ApiError::bad_request("malformed", text));
-    }
-    parse_json(body, expected_shape)
-}
-
-/// Converts floats such as `60.0` to integers. JSON treats them as equal, and some languages serialize integers that way.
-fn normalize_integers(value: Value) -> Value {
-    /// Above 2^53, an `f64` cannot represent every integer.
-    const MAX_EXACT_INTEGER: f64 = 9_007_199_254_740_992.0;
-    let as_integer =
-        |number: f64| (number.fract() == 0.0 && number.abs() < MAX_EXACT_INTEGER).then_some(number);
-    match value {
-        Value::Number(number) => match number.as_f64().and_then(as_integer) {
-            Some(integer) if number.is_f64() => (integer as i64).into(),
-            _ => Value::Number(number),
-        },
-        Value::Array(items) => items.into_iter().map(normalize_integers).collect(),
-        Value::Object(map) => map
-            .into_iter()
-            .map(|(key, it)| (key, normalize_integers(it)))
-            .collect(),
-        other => other,
-    }
 }
 
 pub fn expiry_from_ttl(api: &ApiContext, ttl_s: u64) -> Result<u64, ApiError> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::{
     Json,
     body::Bytes,
-    extract::{Path, State},
+    extract::State,
     http::{self, HeaderMap, StatusCode},
 };
 use krakend_api as api;
@@ -16,16 +16,15 @@ use krakend_proto::node::Answer;
 use rand::seq::IndexedRandom;
 
 use super::{
-    configuration::{HttpPublishContext, check_document_size, parse_fleet_name},
+    configuration::{HttpPublishContext, check_document_size},
     requests::{call_to_api, rejection_to_api},
-    tokens::parse_json_object,
 };
 use crate::{
     document::compress,
     http::{
-        ApiContext, auth::caller::ApiCaller, middleware::deadline::request_deadline,
-        openapi::common, problem::ApiError, read::linearizable, server::workers::run_blocking,
-        write,
+        ApiContext, auth::caller::ApiCaller, body::parse_json_object,
+        middleware::deadline::request_deadline, openapi::common, path::FleetPath,
+        problem::ApiError, read::linearizable, server::workers::run_blocking, write,
     },
     nodes::{Trial, run_trial},
     publishing::{FleetComposer, TeamDraft, require_fleet, validate_document},
@@ -50,11 +49,10 @@ const MAX_AUDITED_PATH_CHARS: usize = 200;
 pub async fn run(
     State(api): State<Arc<ApiContext>>,
     caller: ApiCaller,
-    Path(fleet): Path<String>,
+    FleetPath(fleet): FleetPath,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Json<api::TrialResult>, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
     let shape =
         "{\"document\", \"method\", \"target\", \"headers\"?, \"body\"?, \"team\"?, \"node\"?}";
     let mut params: api::TrialRequest = parse_json_object(&body, shape)?;

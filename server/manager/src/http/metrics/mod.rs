@@ -24,11 +24,8 @@ use prometheus_client::{
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use super::{
-    ApiContext, auth::caller::ApiCaller, handlers::configuration::parse_fleet_name,
-    problem::ApiError,
-};
-use crate::clock;
+use super::{ApiContext, auth::caller::ApiCaller, problem::ApiError};
+use crate::{clock, http::path::parse_fleet_name};
 
 const PREFIX: &str = "krakend_cluster";
 

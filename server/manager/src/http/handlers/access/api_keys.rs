@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, sync::Arc};
 use axum::{
     Json,
     body::Bytes,
-    extract::{Path, Query, State},
-    http::{HeaderMap, StatusCode},
+    extract::{Query, State},
+    http::StatusCode,
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
@@ -18,19 +18,18 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 use uuid::Uuid;
 
-use super::{AccessListQuery, AccessWrite, bad_cursor, validation};
+use super::{AccessListQuery, bad_cursor, validation};
 use crate::{
     clock::{group_time_ms, rfc3339},
     http::{
         ApiContext,
-        auth::caller::ApiCaller,
-        handlers::{
-            configuration::parse_fleet_name,
-            tokens::{created_token, parse_json_object},
-        },
+        body::parse_json_object,
+        handlers::tokens::created_token,
         openapi::common,
+        path::{FleetItemPath, FleetPath},
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
+        resource::WriteRequest,
         write::CommittedWrite,
     },
     publishing::require_fleet,
@@ -92,11 +91,10 @@ fn to_api(list: &AccessList, record: &AccessRecord, now: Millis) -> api::ApiKey 
 )]
 pub async fn list(
     State(api): State<Arc<ApiContext>>,
-    Path(fleet): Path<String>,
+    FleetPath(fleet): FleetPath,
     Query(query): Query<AccessListQuery>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
     let (name, after) = match &query.cursor {
         Some(cursor) => {
             let (name, id) = cursor.split_once('/').ok_or_else(bad_cursor)?;
@@ -173,30 +171,28 @@ fn new_key_response(
     responses((status = 201, body = api::NewApiKey)),
 )]
 pub async fn create(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path(fleet): Path<String>,
-    headers: HeaderMap,
+    FleetPath(fleet): FleetPath,
+    write: WriteRequest,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let write = AccessWrite::new(&api, &caller, &headers, &fleet)?;
     let request: api::ApiKeyRequest =
         parse_json_object(&body, "{\"name\", \"roles\"?, \"ttl_s\"?}")?;
-    let (nonce, digest, suffix) = generate(&api);
+    let (nonce, digest, suffix) = generate(&write.api);
     let key = NewApiKey {
         name: validation::key_name(&request.name)?,
         digest,
         suffix,
         roles: validation::roles(&request.roles)?,
-        expires_ms: validation::expiry(request.ttl_s, now_ms(&api))?,
+        expires_ms: validation::expiry(request.ttl_s, now_ms(&write.api))?,
     };
     let (written, list) = write
-        .commit(
+        .change_access(
+            &fleet,
             AccessChange::CreateKey { key, nonce },
             [b"create key", b"", &body],
         )
         .await?;
-    new_key_response(&api, &written, &list)
+    new_key_response(&write.api, &written, &list)
 }
 
 /// Rotate an API key
@@ -211,21 +207,18 @@ pub async fn create(
     responses((status = 201, body = api::NewApiKey)),
 )]
 pub async fn rotate(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path((fleet, name)): Path<(String, String)>,
-    headers: HeaderMap,
+    FleetItemPath(fleet, name): FleetItemPath,
+    write: WriteRequest,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let write = AccessWrite::new(&api, &caller, &headers, &fleet)?;
     let request: api::ApiKeyRotationRequest =
         parse_json_object(&body, "{\"overlap_s\"?, \"ttl_s\"?}")?;
-    let (nonce, digest, suffix) = generate(&api);
+    let (nonce, digest, suffix) = generate(&write.api);
     let change = AccessChange::RotateKey {
         name: validation::key_name(&name)?,
         digest,
         suffix,
-        expires_ms: validation::expiry(request.ttl_s, now_ms(&api))?,
+        expires_ms: validation::expiry(request.ttl_s, now_ms(&write.api))?,
         overlap_ms: validation::duration_ms(
             "overlap_s",
             request.overlap_s.unwrap_or(DEFAULT_OVERLAP_S),
@@ -234,9 +227,9 @@ pub async fn rotate(
         nonce,
     };
     let (written, list) = write
-        .commit(change, [b"rotate key", name.as_bytes(), &body])
+        .change_access(&fleet, change, [b"rotate key", name.as_bytes(), &body])
         .await?;
-    new_key_response(&api, &written, &list)
+    new_key_response(&write.api, &written, &list)
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -258,13 +251,10 @@ pub struct RevokeKeyQuery {
     responses((status = 200, body = api::AccessRevision)),
 )]
 pub async fn revoke(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path((fleet, name)): Path<(String, String)>,
+    FleetItemPath(fleet, name): FleetItemPath,
     Query(RevokeKeyQuery { id }): Query<RevokeKeyQuery>,
-    headers: HeaderMap,
+    write: WriteRequest,
 ) -> Result<Response, ApiError> {
-    let write = AccessWrite::new(&api, &caller, &headers, &fleet)?;
     let change = AccessChange::RevokeKey {
         name: validation::key_name(&name)?,
         id,
@@ -274,7 +264,7 @@ pub async fn revoke(
         name.as_bytes(),
         &id.unwrap_or(0).to_be_bytes(),
     ];
-    let (written, list) = write.commit(change, request).await?;
+    let (written, list) = write.change_access(&fleet, change, request).await?;
     let revision = list.meta().revision;
     Ok(written.with_headers(Json(api::AccessRevision { revision }).into_response()))
 }
@@ -291,13 +281,10 @@ pub async fn revoke(
     responses((status = 200, body = api::ApiKeyImportResult)),
 )]
 pub async fn import(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path(fleet): Path<String>,
-    headers: HeaderMap,
+    FleetPath(fleet): FleetPath,
+    write: WriteRequest,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let write = AccessWrite::new(&api, &caller, &headers, &fleet)?;
     // The parser's message may quote a key.
     let request: api::ApiKeyImportRequest = parse_json_object(&body, "").map_err(|_| {
         let shape = "the body must be {\"keys\": [{\"name\", \"key\" or \"sha256\", \"roles\"?, \"ttl_s\"?}]}";
@@ -308,7 +295,7 @@ pub async fn import(
             "import at most {MAX_ACCESS_BATCH} keys with one request"
         )));
     }
-    let now = now_ms(&api);
+    let now = now_ms(&write.api);
     let keys = request.keys.iter().enumerate().map(|(index, key)| {
         validation::imported_key(key, now).map_err(|mut error| {
             error.0.detail = format!("keys[{index}]: {}", error.0.detail);
@@ -317,11 +304,16 @@ pub async fn import(
     });
     let keys = keys.collect::<Result<Vec<_>, _>>()?;
     let digests: BTreeSet<_> = keys.iter().map(|it| it.digest).collect();
-    let known_through = api
+    let known_through = write
+        .api
         .group
-        .inspect(|state| state.access_list(&write.fleet).meta().revision);
+        .inspect(|state| state.access_list(&fleet).meta().revision);
     let (written, list) = write
-        .commit(AccessChange::ImportKeys(keys), [b"import keys", b"", &body])
+        .change_access(
+            &fleet,
+            AccessChange::ImportKeys(keys),
+            [b"import keys", b"", &body],
+        )
         .await?;
     let records = || digests.iter().filter_map(|it| list.get(it));
     let imported = records().filter(|it| it.id > known_through).count();
@@ -348,10 +340,9 @@ pub async fn import(
 )]
 pub async fn show(
     State(api): State<Arc<ApiContext>>,
-    Path((fleet, name)): Path<(String, String)>,
+    FleetItemPath(fleet, name): FleetItemPath,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
     let view = read_state(&api, &read, &[WatchTopic::Access]).await?;
     require_fleet(&view.state, &fleet)?;
     let list = view.state.access_list(&fleet);

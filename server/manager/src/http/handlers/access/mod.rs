@@ -5,20 +5,14 @@ pub mod revocations;
 pub mod status;
 mod validation;
 
-use axum::http::HeaderMap;
 use krakend_domain::{AccessChange, AccessList, FleetName};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use super::configuration::parse_fleet_name;
 use crate::{
     http::{
-        ApiContext,
-        auth::caller::ApiCaller,
-        middleware::deadline::request_deadline,
-        problem::ApiError,
-        read::linearizable,
-        write::{self, CommittedWrite},
+        middleware::deadline::request_deadline, problem::ApiError, resource::WriteRequest,
+        write::CommittedWrite,
     },
     nodes::access_command,
 };
@@ -66,49 +60,27 @@ fn bad_cursor() -> ApiError {
     )
 }
 
-/// A request that changes a fleet's access list.
-struct AccessWrite<'r> {
-    api: &'r ApiContext,
-    caller: &'r ApiCaller,
-    headers: &'r HeaderMap,
-    fleet: FleetName,
-}
-
-impl<'r> AccessWrite<'r> {
-    fn new(
-        api: &'r ApiContext,
-        caller: &'r ApiCaller,
-        headers: &'r HeaderMap,
-        fleet: &str,
-    ) -> Result<Self, ApiError> {
-        Ok(Self {
-            api,
-            caller,
-            headers,
-            fleet: parse_fleet_name(fleet)?,
-        })
-    }
-
-    /// Returns the list with the change. `request` identifies the request within the fleet.
-    async fn commit(
+impl WriteRequest {
+    /// Changes a fleet's access list, and returns the new one. `request` identifies the request within the fleet.
+    async fn change_access(
         &self,
+        fleet: &FleetName,
         change: AccessChange,
         request: [&[u8]; 3],
     ) -> Result<(CommittedWrite, AccessList), ApiError> {
-        let command = access_command(&self.fleet, change, self.caller.name.clone());
-        let fingerprint = [&request[..], &[self.fleet.as_str().as_bytes()]].concat();
-        let written =
-            write::propose(self.api, self.caller, self.headers, &fingerprint, command).await?;
+        let command = access_command(fleet, change, self.author());
+        let fingerprint = [&request[..], &[fleet.as_str().as_bytes()]].concat();
+        let written = self.propose(&fingerprint, command).await?;
         let mut applied = self.api.group.applied();
-        let deadline = request_deadline(self.headers)?;
+        let deadline = request_deadline(&self.headers)?;
         // Waiting for this manager's own state needs no quorum, so a change that is committed is not reported as failed.
         let has_applied =
             tokio::time::timeout_at(deadline.into(), applied.wait_for(|it| *it >= written.index));
         let view = if has_applied.await.is_ok_and(|it| it.is_ok()) {
             self.api.group.stale()
         } else {
-            linearizable(self.api, request_deadline(self.headers)?).await?
+            self.view().await?
         };
-        Ok((written, view.state.access_list(&self.fleet)))
+        Ok((written, view.state.access_list(fleet)))
     }
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use axum::{
     Json,
     body::Bytes,
-    extract::{Path, Query, State},
-    http::{HeaderMap, StatusCode},
+    extract::{Query, State},
+    http::StatusCode,
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
@@ -14,16 +14,17 @@ use krakend_domain::{
     AccessChange, AccessRecord, AccessSubject, CommandError, Millis, WatchTopic, revocation_digest,
 };
 
-use super::{AccessListQuery, AccessWrite, bad_cursor, validation};
+use super::{AccessListQuery, bad_cursor, validation};
 use crate::{
     clock::{group_time_ms, rfc3339},
     http::{
         ApiContext,
-        auth::caller::ApiCaller,
-        handlers::{configuration::parse_fleet_name, tokens::parse_json_object},
+        body::parse_json_object,
         openapi::common,
+        path::{FleetItemPath, FleetPath},
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
+        resource::WriteRequest,
     },
     publishing::require_fleet,
 };
@@ -56,11 +57,10 @@ fn to_api(record: &AccessRecord, now: Millis) -> Option<api::Revocation> {
 )]
 pub async fn list(
     State(api): State<Arc<ApiContext>>,
-    Path(fleet): Path<String>,
+    FleetPath(fleet): FleetPath,
     Query(query): Query<AccessListQuery>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
     let before = query
         .cursor
         .as_deref()
@@ -101,18 +101,15 @@ pub async fn list(
     responses((status = 201, body = api::NewRevocation)),
 )]
 pub async fn add(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path(fleet): Path<String>,
-    headers: HeaderMap,
+    FleetPath(fleet): FleetPath,
+    write: WriteRequest,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let write = AccessWrite::new(&api, &caller, &headers, &fleet)?;
     let request: api::RevocationRequest =
         parse_json_object(&body, "{\"claim\", \"value\", \"ttl_s\"?}")?;
     let ((claim, value), now) = (
         validation::revocation(&request)?,
-        api.group.inspect(group_time_ms),
+        write.api.group.inspect(group_time_ms),
     );
     let (digest, expires_ms) = (
         revocation_digest(&claim, &value),
@@ -124,7 +121,7 @@ pub async fn add(
         expires_ms,
     };
     let (written, list) = write
-        .commit(change, [b"add revocation", b"", &body])
+        .change_access(&fleet, change, [b"add revocation", b"", &body])
         .await?;
     let body = api::NewRevocation {
         revocation: list
@@ -145,16 +142,13 @@ pub async fn add(
     responses((status = 200, body = api::AccessRevision)),
 )]
 pub async fn remove(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path((fleet, id)): Path<(String, String)>,
-    headers: HeaderMap,
+    FleetItemPath(fleet, id): FleetItemPath,
+    write: WriteRequest,
 ) -> Result<Response, ApiError> {
-    let write = AccessWrite::new(&api, &caller, &headers, &fleet)?;
     let change =
         AccessChange::RemoveRevocation(id.parse().map_err(|_| CommandError::NoSuchRevocation)?);
     let (written, list) = write
-        .commit(change, [b"remove revocation", id.as_bytes(), b""])
+        .change_access(&fleet, change, [b"remove revocation", id.as_bytes(), b""])
         .await?;
     let revision = list.meta().revision;
     Ok(written.with_headers(Json(api::AccessRevision { revision }).into_response()))
@@ -170,10 +164,9 @@ pub async fn remove(
 )]
 pub async fn show(
     State(api): State<Arc<ApiContext>>,
-    Path((fleet, id)): Path<(String, String)>,
+    FleetItemPath(fleet, id): FleetItemPath,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
     let view = read_state(&api, &read, &[WatchTopic::Access]).await?;
     require_fleet(&view.state, &fleet)?;
     let list = view.state.access_list(&fleet);

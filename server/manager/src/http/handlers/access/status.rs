@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::{
     Json,
-    extract::{Path, Query, State},
+    extract::{Query, State},
 };
 use krakend_api as api;
 use serde::Deserialize;
@@ -12,9 +12,7 @@ use utoipa::IntoParams;
 
 use super::MAX_PAGE_SIZE;
 use crate::{
-    http::{
-        ApiContext, handlers::configuration::parse_fleet_name, openapi::common, problem::ApiError,
-    },
+    http::{ApiContext, openapi::common, path::FleetPath, problem::ApiError},
     nodes::{AccessQuery, query_access},
     publishing::require_fleet,
 };
@@ -38,10 +36,9 @@ pub struct StatusQuery {
 )]
 pub async fn show(
     State(api): State<Arc<ApiContext>>,
-    Path(fleet): Path<String>,
+    FleetPath(fleet): FleetPath,
     Query(StatusQuery { revision }): Query<StatusQuery>,
 ) -> Result<Json<api::AccessStatus>, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
     require_fleet(&api.group.stale().state, &fleet)?;
     Ok(Json(
         query_access(&api.nodes, &AccessQuery::Status { fleet, revision }).await?,
@@ -69,10 +66,9 @@ pub struct LimitedClientsQuery {
 )]
 pub async fn limited_clients(
     State(api): State<Arc<ApiContext>>,
-    Path(fleet): Path<String>,
+    FleetPath(fleet): FleetPath,
     Query(query): Query<LimitedClientsQuery>,
 ) -> Result<Json<api::LimitedClientReport>, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
     require_fleet(&api.group.stale().state, &fleet)?;
     let limit = (query.limit.unwrap_or(100) as usize).clamp(1, MAX_PAGE_SIZE);
     Ok(Json(

@@ -22,16 +22,17 @@ use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
 use super::{
-    configuration::{HistoryPageQuery, check_message_length, parse_fleet_name},
+    configuration::{HistoryPageQuery, check_message_length},
     teams::{TOPICS, TeamFilter},
-    tokens::parse_json,
 };
 use crate::{
     http::{
         ApiContext,
         auth::caller::ApiCaller,
+        body::parse_json,
         middleware::deadline::request_deadline,
         openapi::common,
+        path::{FleetPath, parse_fleet_name},
         problem::ApiError,
         read::{ReadOptions, json_response, linearizable, read_state},
         write,
@@ -111,13 +112,12 @@ fn page_key(change: &Change) -> u64 {
 )]
 pub async fn list(
     State(api): State<Arc<ApiContext>>,
-    Path(fleet): Path<String>,
+    FleetPath(fleet): FleetPath,
     Query(team): Query<TeamFilter>,
     Query(pending): Query<PendingFilter>,
     Query(query): Query<HistoryPageQuery>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
     let view = read_state(&api, &read, &TOPICS).await?;
     let mut selected = select(&view.state, &fleet, &team, &pending)?;
     selected.sort_by_key(|change| page_key(change));
@@ -172,11 +172,10 @@ pub async fn show(
 )]
 pub async fn owner(
     State(api): State<Arc<ApiContext>>,
-    Path(fleet): Path<String>,
+    FleetPath(fleet): FleetPath,
     Query(TeamFilter { team }): Query<TeamFilter>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
     let view = read_state(&api, &read, &TOPICS).await?;
     let state = &view.state;
     let owner = Owner::from(team.clone());

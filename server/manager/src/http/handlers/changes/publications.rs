@@ -18,10 +18,11 @@ use crate::{
         ApiContext,
         auth::caller::ApiCaller,
         handlers::{
-            configuration::{HistoryPageQuery, parse_fleet_name},
+            configuration::HistoryPageQuery,
             teams::{TOPICS, TeamFilter},
         },
         openapi::common,
+        path::{FleetPath, parse_fleet_name},
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
     },
@@ -89,13 +90,12 @@ pub(super) fn find_publication(
 )]
 pub async fn list(
     State(api): State<Arc<ApiContext>>,
-    Path(fleet): Path<String>,
+    FleetPath(fleet): FleetPath,
     Query(team): Query<TeamFilter>,
     Query(pending): Query<PendingFilter>,
     Query(query): Query<HistoryPageQuery>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
     let view = read_state(&api, &read, &TOPICS).await?;
     let mut selected = select(&view.state, &fleet, &team, &pending)?;
     selected.retain(|change| change.owner().team().is_some());

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::{
     body::Bytes,
-    extract::{Path, Query, State},
+    extract::{Query, State},
     http::HeaderMap,
     response::Response,
 };
@@ -18,11 +18,10 @@ use crate::{
     http::{
         ApiContext,
         auth::caller::ApiCaller,
-        handlers::{
-            configuration::{self, HttpPublishContext, parse_fleet_name, to_api_report},
-            tokens::parse_json,
-        },
+        body::parse_json,
+        handlers::configuration::{self, HttpPublishContext, to_api_report},
         openapi::common,
+        path::FleetPath,
         problem::ApiError,
     },
     propose::CommittedWrite,
@@ -57,12 +56,11 @@ pub struct RollbackQuery {
 pub async fn rollback(
     State(api): State<Arc<ApiContext>>,
     caller: ApiCaller,
-    Path(fleet): Path<String>,
+    FleetPath(fleet): FleetPath,
     Query(query): Query<RollbackQuery>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
     let params: api::RollbackRequest =
         parse_json(&body, "{\"to\": number, \"message\"?, \"parent\"?}")?;
     configuration::check_message_length(&params.message)?;
@@ -126,11 +124,10 @@ pub struct UndoQuery {
 pub async fn undo_platform(
     State(api): State<Arc<ApiContext>>,
     caller: ApiCaller,
-    Path(fleet): Path<String>,
+    FleetPath(fleet): FleetPath,
     Query(query): Query<UndoQuery>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
     let receipt = undo(&api, &caller, &headers, &fleet, &Owner::Platform, query).await?;
     let state = state_after(&api, &headers, receipt.write.as_ref()).await?;
     let warnings = to_api_report(&receipt.warnings);

@@ -24,9 +24,7 @@ use crate::{
         ApiContext,
         auth::caller::ApiCaller,
         handlers::{
-            configuration::{
-                HttpPublishContext, check_document_size, parse_fleet_name, to_api_report,
-            },
+            configuration::{HttpPublishContext, check_document_size, to_api_report},
             staged::{
                 judge::JudgeOptionsQuery,
                 options::{self, RolloutOptionsQuery},
@@ -34,6 +32,7 @@ use crate::{
             teams::TeamPath,
         },
         openapi::common,
+        path::parse_fleet_name,
         problem::ApiError,
     },
     propose::CommittedWrite,

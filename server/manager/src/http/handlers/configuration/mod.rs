@@ -9,12 +9,12 @@ use std::sync::Arc;
 
 use axum::{
     body::Bytes,
-    extract::{Path, Query, State},
+    extract::{Query, State},
     http::{HeaderMap, StatusCode},
     response::Response,
 };
 use krakend_api as api;
-use krakend_domain::{ClusterState, FleetName, Owner, VersionRecord, WatchTopic};
+use krakend_domain::{ClusterState, Owner, VersionRecord, WatchTopic};
 use krakend_raft::StateView;
 use krakend_redact::{placeholder, redact_json};
 use serde::Deserialize;
@@ -35,6 +35,7 @@ use crate::{
         auth::{caller::ApiCaller, guard::RevealsSecrets, permission::Permission},
         middleware::conditional,
         openapi::common,
+        path::{FleetItemPath, FleetPath},
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
         server::workers::run_blocking,
@@ -118,11 +119,10 @@ impl HistoryPageQuery {
 )]
 pub async fn list(
     State(api): State<Arc<ApiContext>>,
-    Path(fleet): Path<String>,
+    FleetPath(fleet): FleetPath,
     Query(query): Query<HistoryPageQuery>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
     let view = read_state(&api, &read, &[WatchTopic::Versions, WatchTopic::Fleets]).await?;
     require_fleet(&view.state, &fleet)?;
     let (page, next_cursor) = query.page(view.state.versions(&fleet), |it| it.number);
@@ -161,10 +161,9 @@ pub async fn list(
 pub async fn show(
     State(api): State<Arc<ApiContext>>,
     caller: ApiCaller,
-    Path((fleet, number)): Path<(String, u64)>,
+    FleetItemPath(fleet, number): FleetItemPath<u64>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
     let view = read_state(
         &api,
         &read,
@@ -233,14 +232,13 @@ fn has_template(document: &serde_json::Value) -> bool {
 pub async fn check(
     State(api): State<Arc<ApiContext>>,
     caller: ApiCaller,
-    Path(fleet): Path<String>,
+    FleetPath(fleet): FleetPath,
     Query(query): Query<findings::ConfigCheckQuery>,
     Query(admission): Query<ConfigAdmissionQuery>,
     queries: RequestQueries,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
     check_document_size(&api, &body)?;
     let (caller, request) =
         queries.into_request(&api, caller, &fleet, query.team.clone().into())?;
@@ -295,13 +293,12 @@ pub async fn check(
 pub async fn publish(
     State(api): State<Arc<ApiContext>>,
     caller: ApiCaller,
-    Path(fleet): Path<String>,
+    FleetPath(fleet): FleetPath,
     Query(admission): Query<ConfigAdmissionQuery>,
     queries: RequestQueries,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
     let parent = parse_precondition(&headers)?;
     let (caller, request) = queries.into_request(&api, caller, &fleet, Owner::Platform)?;
     check_document_size(&api, &body)?;
@@ -328,13 +325,6 @@ pub async fn publish(
     let context = HttpPublishContext::new(&api, &caller, &headers).with_writer(&fingerprint);
     let result = publishing::publish(&context, &draft).await;
     publication_response(&api, fleet.clone(), result).await
-}
-
-pub fn parse_fleet_name(text: &str) -> Result<FleetName, ApiError> {
-    text.parse()
-        .map_err(|error: krakend_domain::FleetNameError| {
-            ApiError::bad_request("bad-fleet-name", error.to_string())
-        })
 }
 
 pub fn check_message_length(message: &str) -> Result<(), ApiError> {

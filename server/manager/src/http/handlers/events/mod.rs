@@ -16,11 +16,11 @@ use krakend_domain::{ClusterState, FleetName, WatchTopic};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use super::configuration;
 use crate::http::{
     ApiContext,
     auth::caller::ApiCaller,
     openapi::common,
+    path::parse_fleet_name,
     problem::ApiError,
     read::{self, ReadOptions, json_response, read_state},
     to_api,
@@ -88,7 +88,7 @@ pub async fn events(
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
     let has_live = !query.history && query.live.unwrap_or(true);
-    let fleet = query.fleet.as_deref().map(configuration::parse_fleet_name);
+    let fleet = query.fleet.as_deref().map(parse_fleet_name);
     let fleet = fleet.transpose()?;
     if fleet.is_some() {
         caller.require_visible(fleet.as_ref())?;

@@ -20,10 +20,10 @@ use krakend_domain::{IDENTITY_LEVEL, WatchTopic};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use super::tokens::parse_json_object;
 use crate::http::{
     ApiContext,
     auth::{caller::ApiCaller, guard::RevealsSecrets, permission::Permission},
+    body::parse_json_object,
     middleware::deadline::request_deadline,
     openapi::common,
     problem::ApiError,

@@ -8,8 +8,7 @@ use std::{collections::BTreeSet, fmt::Display};
 use axum::http::StatusCode;
 use krakend_api as api;
 use krakend_domain::{
-    ClusterState, Command, DestinationConfig, FleetName, IdentityCommand, LogEntry, ResourceKey,
-    is_label_key,
+    ClusterState, Command, DestinationConfig, FleetName, LogEntry, ResourceKey, is_label_key,
 };
 use serde_json::Value;
 
@@ -18,14 +17,13 @@ use super::{
     removals::removals,
     secrets::{self, SecretHandling},
 };
-use crate::http::handlers::staged::declarations;
+use crate::http::{handlers::staged::declarations, path::parse_fleet_name};
 use crate::{
     external_check,
     http::{
         handlers::{
-            configuration::parse_fleet_name,
             objectives,
-            sign_in::{check_name, identity_command, settings},
+            sign_in::{check_name, providers, rules, settings},
             staged::{enforcement, judge, options::parse_policy},
             teams,
         },
@@ -291,10 +289,7 @@ impl Planner<'_> {
             return Err(format!("`sign_in_providers` has no {}", request.provider));
         };
         let rule = sign_in::validate_rule(request, provider).map_err(|error| error.to_string())?;
-        Ok(identity_command(IdentityCommand::SetRule {
-            name: name.into(),
-            rule: Some(rule),
-        }))
+        Ok(rules::set_command(name, Some(rule)))
     }
 
     fn remove(&mut self, resource: ResourceKey, command: Command) -> Result<(), ApiError> {
@@ -401,8 +396,5 @@ fn check_command(
 fn provider_command(name: &str, request: api::SignInProviderRequest) -> Result<Command, String> {
     check_name(name).map_err(detail)?;
     let provider = sign_in::validate_provider(request).map_err(|error| error.to_string())?;
-    Ok(identity_command(IdentityCommand::SetProvider {
-        name: name.into(),
-        provider: Some(provider),
-    }))
+    Ok(providers::set_command(name, Some(provider)))
 }

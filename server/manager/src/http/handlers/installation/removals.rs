@@ -1,16 +1,13 @@
 //! Finds the resources that an installation's document lacks.
 
 use krakend_api as api;
-use krakend_domain::{
-    Command, FleetName, IdentityCommand, JudgeSettings, NotificationCommand, ResourceKey,
-};
+use krakend_domain::{Command, FleetName, JudgeSettings, NotificationCommand, ResourceKey};
 
-use crate::http::handlers::staged::declarations;
+use crate::http::{handlers::staged::declarations, path::parse_fleet_name};
 use crate::http::{
     handlers::{
-        configuration::parse_fleet_name,
         objectives,
-        sign_in::{identity_command, settings},
+        sign_in::{providers, rules, settings},
         staged::enforcement,
         teams,
     },
@@ -33,25 +30,17 @@ pub fn removals(
     let mut removals = Vec::new();
     for name in current.sign_in_rules.keys() {
         if !desired.sign_in_rules.contains_key(name) {
-            let command = IdentityCommand::SetRule {
-                name: name.clone(),
-                rule: None,
-            };
             removals.push((
                 ResourceKey::SignInRule(name.clone()),
-                identity_command(command),
+                rules::set_command(name, None),
             ));
         }
     }
     for name in current.sign_in_providers.keys() {
         if !desired.sign_in_providers.contains_key(name) {
-            let command = IdentityCommand::SetProvider {
-                name: name.clone(),
-                provider: None,
-            };
             removals.push((
                 ResourceKey::SignInProvider(name.clone()),
-                identity_command(command),
+                providers::set_command(name, None),
             ));
         }
     }

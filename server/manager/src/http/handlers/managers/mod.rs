@@ -21,13 +21,13 @@ use uuid::Uuid;
 use super::{
     group,
     join_tokens::{self, JoinTokenSpec, default_ttl},
-    tokens::parse_json,
 };
 use crate::{
     control::change_command,
     http::{
         ApiContext,
         auth::caller::ApiCaller,
+        body::parse_json,
         middleware::deadline::request_deadline,
         openapi::common,
         problem::ApiError,

@@ -23,11 +23,13 @@ use crate::{
     http::{
         ApiContext,
         auth::{authenticate::token_digest, caller::RequestOrigin, guard},
-        handlers::tokens::{parse_json, to_api_token},
+        body::parse_json,
+        handlers::tokens::to_api_token,
         middleware::deadline::request_deadline,
         openapi::common,
         problem::ApiError,
         read::linearizable,
+        resource::not_found,
     },
     sign_in::{self, Admission, Claims},
 };
@@ -99,8 +101,7 @@ pub async fn issue_token(
 ) -> Result<api::Token, ApiError> {
     let provider_key = ResourceKey::SignInProvider(provider_name.into());
     let provider = state.sign_in_provider(provider_name);
-    let provider =
-        provider.ok_or_else(|| crate::http::precondition::not_found(provider_key.clone()))?;
+    let provider = provider.ok_or_else(|| not_found(provider_key.clone()))?;
     let admission = sign_in::admit(provider_name, provider, state.sign_in_rules(), claims)?;
     let rule_keys = admission.rules.iter().cloned().map(ResourceKey::SignInRule);
     let admitted_by = rule_keys.chain([provider_key]).map(|key| {

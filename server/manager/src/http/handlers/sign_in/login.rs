@@ -18,7 +18,7 @@ use super::identity_command;
 use crate::{
     clock,
     http::{
-        ApiContext, auth::caller::ApiCaller, handlers::tokens::parse_json,
+        ApiContext, auth::caller::ApiCaller, body::parse_json,
         middleware::deadline::request_deadline, openapi::common, problem::ApiError,
     },
 };

@@ -5,22 +5,21 @@ use std::sync::Arc;
 use axum::{
     body::Bytes,
     extract::{Path, Query, State},
-    http::HeaderMap,
     response::Response,
 };
 use krakend_api as api;
-use krakend_domain::{IdentityCommand, ResourceKey, SignInProvider, WatchTopic};
+use krakend_domain::{Command, IdentityCommand, ResourceKey, SignInProvider, WatchTopic};
 
 use super::{check_name, identity_command};
 use crate::{
     http::{
         ApiContext,
-        auth::caller::ApiCaller,
-        handlers::tokens::{IdCursorQuery, parse_json_object},
+        body::parse_json_object,
         openapi::common,
-        precondition::{not_found, propose_update, resource_response},
+        page::IdCursorQuery,
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
+        resource::{ResourceRead, WriteRequest},
     },
     sign_in::validate_provider,
 };
@@ -91,22 +90,11 @@ pub async fn list(
     params(("name" = String, Path, example = "company", pattern = "^[A-Za-z0-9._-]{1,63}$"), common::Read),
     responses((status = 200, body = api::SignInProvider)),
 )]
-pub async fn show(
-    State(api): State<Arc<ApiContext>>,
-    Path(name): Path<String>,
-    read: ReadOptions,
-) -> Result<Response, ApiError> {
-    let view = read_state(&api, &read, &[WatchTopic::Tokens]).await?;
-    let resource = ResourceKey::SignInProvider(name.clone());
-    let Some(provider) = view.state.sign_in_provider(&name) else {
-        return Err(not_found(resource));
-    };
-    Ok(resource_response(
-        &api,
-        &view,
-        &resource,
-        to_api_provider(&name, provider),
-    ))
+pub async fn show(Path(name): Path<String>, read: ResourceRead) -> Result<Response, ApiError> {
+    read.show(ResourceKey::SignInProvider(name.clone()), |state| {
+        Some(to_api_provider(&name, state.sign_in_provider(&name)?))
+    })
+    .await
 }
 
 /// Add or replace a sign-in provider
@@ -121,18 +109,19 @@ pub async fn show(
     responses((status = 204, description = "The provider is stored"), (status = 404)),
 )]
 pub async fn set(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
     Path(name): Path<String>,
-    headers: HeaderMap,
+    write: WriteRequest,
     body: Bytes,
 ) -> Result<Response, ApiError> {
     check_name(&name)?;
     let expected_shape =
         "{\"issuer\", \"client_id\", \"dashboard_urls\", …} or {\"issuer\", \"audience\"}";
     let provider = validate_provider(parse_json_object(&body, expected_shape)?)?;
-    let fingerprint: [&[u8]; 3] = [b"PUT sign-in provider", name.as_bytes(), &body];
-    update(&api, &caller, &headers, &fingerprint, &name, Some(provider)).await
+    let command = set_command(&name, Some(provider));
+    let written = write
+        .set(ResourceKey::SignInProvider(name), &body, command)
+        .await?;
+    Ok(written.no_content())
 }
 
 /// Remove a sign-in provider that has no rules
@@ -143,29 +132,16 @@ pub async fn set(
     params(("name" = String, Path, example = "company", pattern = "^[A-Za-z0-9._-]{1,63}$"), common::Update),
     responses((status = 204, description = "The provider is removed")),
 )]
-pub async fn remove(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path(name): Path<String>,
-    headers: HeaderMap,
-) -> Result<Response, ApiError> {
-    let fingerprint: [&[u8]; 2] = [b"DELETE sign-in provider", name.as_bytes()];
-    update(&api, &caller, &headers, &fingerprint, &name, None).await
+pub async fn remove(Path(name): Path<String>, write: WriteRequest) -> Result<Response, ApiError> {
+    let command = set_command(&name, None);
+    write
+        .remove(ResourceKey::SignInProvider(name), command)
+        .await
 }
 
-async fn update(
-    api: &ApiContext,
-    caller: &ApiCaller,
-    headers: &HeaderMap,
-    fingerprint: &[&[u8]],
-    name: &str,
-    provider: Option<SignInProvider>,
-) -> Result<Response, ApiError> {
-    let resource = ResourceKey::SignInProvider(name.into());
-    let command = identity_command(IdentityCommand::SetProvider {
+pub fn set_command(name: &str, provider: Option<SignInProvider>) -> Command {
+    identity_command(IdentityCommand::SetProvider {
         name: name.into(),
         provider,
-    });
-    let written = propose_update(api, caller, headers, fingerprint, resource, command).await?;
-    Ok(written.no_content())
+    })
 }

@@ -5,23 +5,21 @@ use std::sync::Arc;
 use axum::{
     body::Bytes,
     extract::{Path, Query, State},
-    http::HeaderMap,
     response::Response,
 };
 use krakend_api as api;
-use krakend_domain::{IdentityCommand, ResourceKey, SignInRule, WatchTopic};
+use krakend_domain::{Command, IdentityCommand, ResourceKey, SignInRule, WatchTopic};
 
 use super::{check_name, identity_command};
 use crate::{
     http::{
         ApiContext,
-        auth::caller::ApiCaller,
-        handlers::tokens::{IdCursorQuery, parse_json_object},
-        middleware::deadline::request_deadline,
+        body::parse_json_object,
         openapi::common,
-        precondition::{not_found, propose_update, resource_response},
+        page::IdCursorQuery,
         problem::ApiError,
-        read::{ReadOptions, json_response, linearizable, read_state},
+        read::{ReadOptions, json_response, read_state},
+        resource::{ResourceRead, WriteRequest, not_found},
         to_api,
     },
     sign_in::validate_rule,
@@ -78,22 +76,11 @@ pub async fn list(
     params(("name" = String, Path, example = "orders-team", pattern = "^[A-Za-z0-9._-]{1,63}$"), common::Read),
     responses((status = 200, body = api::SignInRule)),
 )]
-pub async fn show(
-    State(api): State<Arc<ApiContext>>,
-    Path(name): Path<String>,
-    read: ReadOptions,
-) -> Result<Response, ApiError> {
-    let view = read_state(&api, &read, &[WatchTopic::Tokens]).await?;
-    let resource = ResourceKey::SignInRule(name.clone());
-    let Some(rule) = view.state.sign_in_rule(&name) else {
-        return Err(not_found(resource));
-    };
-    Ok(resource_response(
-        &api,
-        &view,
-        &resource,
-        to_api_rule(&name, rule),
-    ))
+pub async fn show(Path(name): Path<String>, read: ResourceRead) -> Result<Response, ApiError> {
+    read.show(ResourceKey::SignInRule(name.clone()), |state| {
+        Some(to_api_rule(&name, state.sign_in_rule(&name)?))
+    })
+    .await
 }
 
 /// Add or replace a sign-in rule
@@ -108,23 +95,23 @@ pub async fn show(
     responses((status = 204, description = "The rule is stored"), (status = 404)),
 )]
 pub async fn set(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
     Path(name): Path<String>,
-    headers: HeaderMap,
+    write: WriteRequest,
     body: Bytes,
 ) -> Result<Response, ApiError> {
     check_name(&name)?;
     let expected_shape =
         "{\"provider\", \"claims\", \"role\" or \"grant\", \"team\"?, \"fleets\"?, \"ttl_s\"?}";
     let request: api::SignInRuleRequest = parse_json_object(&body, expected_shape)?;
-    let state = linearizable(&api, request_deadline(&headers)?).await?.state;
+    let state = write.view().await?.state;
     let Some(provider) = state.sign_in_provider(&request.provider) else {
         return Err(not_found(ResourceKey::SignInProvider(request.provider)));
     };
-    let rule = validate_rule(request, provider)?;
-    let fingerprint: [&[u8]; 3] = [b"PUT sign-in rule", name.as_bytes(), &body];
-    update(&api, &caller, &headers, &fingerprint, &name, Some(rule)).await
+    let command = set_command(&name, Some(validate_rule(request, provider)?));
+    let written = write
+        .set(ResourceKey::SignInRule(name), &body, command)
+        .await?;
+    Ok(written.no_content())
 }
 
 /// Remove a sign-in rule, and end its tokens
@@ -135,29 +122,14 @@ pub async fn set(
     params(("name" = String, Path, example = "orders-team", pattern = "^[A-Za-z0-9._-]{1,63}$"), common::Update),
     responses((status = 204, description = "The rule is removed")),
 )]
-pub async fn remove(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path(name): Path<String>,
-    headers: HeaderMap,
-) -> Result<Response, ApiError> {
-    let fingerprint: [&[u8]; 2] = [b"DELETE sign-in rule", name.as_bytes()];
-    update(&api, &caller, &headers, &fingerprint, &name, None).await
+pub async fn remove(Path(name): Path<String>, write: WriteRequest) -> Result<Response, ApiError> {
+    let command = set_command(&name, None);
+    write.remove(ResourceKey::SignInRule(name), command).await
 }
 
-async fn update(
-    api: &ApiContext,
-    caller: &ApiCaller,
-    headers: &HeaderMap,
-    fingerprint: &[&[u8]],
-    name: &str,
-    rule: Option<SignInRule>,
-) -> Result<Response, ApiError> {
-    let resource = ResourceKey::SignInRule(name.into());
-    let command = identity_command(IdentityCommand::SetRule {
+pub fn set_command(name: &str, rule: Option<SignInRule>) -> Command {
+    identity_command(IdentityCommand::SetRule {
         name: name.into(),
         rule,
-    });
-    let written = propose_update(api, caller, headers, fingerprint, resource, command).await?;
-    Ok(written.no_content())
+    })
 }

@@ -1,20 +1,15 @@
 //! Handlers for the group-wide settings of tokens.
 
-use std::sync::Arc;
-
-use axum::{body::Bytes, extract::State, http::HeaderMap, response::Response};
+use axum::{body::Bytes, response::Response};
 use krakend_api as api;
-use krakend_domain::{AccessSettings, Command, IdentityCommand, ResourceKey, WatchTopic};
+use krakend_domain::{AccessSettings, Command, IdentityCommand, ResourceKey};
 
 use super::identity_command;
 use crate::http::{
-    ApiContext,
-    auth::caller::ApiCaller,
-    handlers::tokens::parse_json_object,
+    body::parse_json_object,
     openapi::common,
-    precondition::{propose_update, resource_response},
     problem::ApiError,
-    read::{ReadOptions, read_state},
+    resource::{ResourceRead, WriteRequest},
 };
 
 pub fn to_api_settings(settings: AccessSettings) -> api::AccessSettings {
@@ -37,18 +32,11 @@ pub fn set_command(settings: api::AccessSettings) -> Command {
     params(common::Read),
     responses((status = 200, body = api::AccessSettings)),
 )]
-pub async fn show(
-    State(api): State<Arc<ApiContext>>,
-    read: ReadOptions,
-) -> Result<Response, ApiError> {
-    let view = read_state(&api, &read, &[WatchTopic::Tokens]).await?;
-    let body = to_api_settings(view.state.access_settings());
-    Ok(resource_response(
-        &api,
-        &view,
-        &ResourceKey::AccessSettings,
-        body,
-    ))
+pub async fn show(read: ResourceRead) -> Result<Response, ApiError> {
+    read.show(ResourceKey::AccessSettings, |state| {
+        Some(to_api_settings(state.access_settings()))
+    })
+    .await
 }
 
 /// Replace the group-wide settings for tokens
@@ -62,15 +50,10 @@ pub async fn show(
     request_body(content = api::AccessSettings),
     responses((status = 204, description = "The settings are stored")),
 )]
-pub async fn set(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    headers: HeaderMap,
-    body: Bytes,
-) -> Result<Response, ApiError> {
+pub async fn set(write: WriteRequest, body: Bytes) -> Result<Response, ApiError> {
     let command = set_command(parse_json_object(&body, "{\"isolate_fleet_tokens\"}")?);
-    let fingerprint: [&[u8]; 2] = [b"PUT access settings", &body];
-    let resource = ResourceKey::AccessSettings;
-    let written = propose_update(&api, &caller, &headers, &fingerprint, resource, command).await?;
+    let written = write
+        .set(ResourceKey::AccessSettings, &body, command)
+        .await?;
     Ok(written.no_content())
 }

@@ -1,33 +1,21 @@
 //! Handlers for a fleet's external checks. Only admins may set them, because the leader sends requests to whatever URL a check
 //! names.
 
-use std::sync::Arc;
-
-use axum::{
-    body::Bytes,
-    extract::{Path, Query, State},
-    http::{HeaderMap, Uri},
-    response::Response,
-};
+use axum::{body::Bytes, extract::Query, http::Uri, response::Response};
 use krakend_api as api;
-use krakend_domain::{CheckKind, Command, ExternalCheck, ResourceKey, WatchTopic, is_label_key};
+use krakend_domain::{CheckKind, Command, ExternalCheck, ResourceKey, is_label_key};
 
 use super::options::bad_policy;
 use crate::{
     external_check,
     http::{
-        ApiContext,
-        auth::caller::ApiCaller,
-        handlers::{
-            configuration::parse_fleet_name, retain::RetainQuery, tokens::parse_json_object,
-        },
-        middleware::deadline::request_deadline,
+        body::parse_json_object,
+        handlers::retain::RetainQuery,
         openapi::common,
-        precondition::{not_found, propose_update, resource_response},
+        path::FleetItemPath,
         problem::ApiError,
-        read::{ReadOptions, linearizable, read_state},
+        resource::{ResourceRead, WriteRequest},
     },
-    publishing::require_fleet,
 };
 
 pub fn to_api_check(name: &str, check: &ExternalCheck) -> api::ExternalCheck {
@@ -89,11 +77,9 @@ fn retain_hidden(request: &mut api::ExternalCheckRequest, stored: &ExternalCheck
     responses((status = 204, description = "The check is stored")),
 )]
 pub async fn set(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path((fleet, name)): Path<(String, String)>,
+    FleetItemPath(fleet, name): FleetItemPath,
     Query(query): Query<RetainQuery>,
-    headers: HeaderMap,
+    write: WriteRequest,
     body: Bytes,
 ) -> Result<Response, ApiError> {
     if !is_label_key(&name) {
@@ -103,25 +89,21 @@ pub async fn set(
     let expected_shape = "{\"prometheus\", \"query\", \"min\"?, \"max\"?} or {\"webhook\"}";
     let mut request = parse_json_object(&body, expected_shape)?;
     if query.retain {
-        let state = linearizable(&api, request_deadline(&headers)?).await?.state;
-        if let Some(stored) = state
-            .fleet_judge(&parse_fleet_name(&fleet)?)
-            .checks
-            .get(&name)
-        {
+        let state = write.view().await?.state;
+        if let Some(stored) = state.fleet_judge(&fleet).checks.get(&name) {
             retain_hidden(&mut request, stored);
         }
     }
-    let check = external_check::validate(request);
+    let check = external_check::validate(request).map_err(|error| bad_policy(error.to_string()))?;
     let command = Command::SetExternalCheck {
-        fleet: parse_fleet_name(&fleet)?,
+        fleet: fleet.clone(),
         name: name.clone(),
-        check: Some(Box::new(check.map_err(|it| bad_policy(it.to_string()))?)),
-        by: caller.name.clone(),
+        check: Some(Box::new(check)),
+        by: write.author(),
     };
-    let fingerprint: [&[u8]; 4] = [b"PUT check", fleet.as_bytes(), name.as_bytes(), &body];
-    let resource = ResourceKey::Check(parse_fleet_name(&fleet)?, name.clone());
-    let written = propose_update(&api, &caller, &headers, &fingerprint, resource, command).await?;
+    let written = write
+        .set(ResourceKey::Check(fleet, name), &body, command)
+        .await?;
     Ok(written.no_content())
 }
 
@@ -134,21 +116,16 @@ pub async fn set(
     responses((status = 204, description = "The check is removed, or did not exist")),
 )]
 pub async fn remove(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path((fleet, name)): Path<(String, String)>,
-    headers: HeaderMap,
+    FleetItemPath(fleet, name): FleetItemPath,
+    write: WriteRequest,
 ) -> Result<Response, ApiError> {
     let command = Command::SetExternalCheck {
-        fleet: parse_fleet_name(&fleet)?,
+        fleet: fleet.clone(),
         name: name.clone(),
         check: None,
-        by: caller.name.clone(),
+        by: write.author(),
     };
-    let fingerprint: [&[u8]; 3] = [b"DELETE check", fleet.as_bytes(), name.as_bytes()];
-    let resource = ResourceKey::Check(parse_fleet_name(&fleet)?, name.clone());
-    let written = propose_update(&api, &caller, &headers, &fingerprint, resource, command).await?;
-    Ok(written.no_content())
+    write.remove(ResourceKey::Check(fleet, name), command).await
 }
 
 /// Get an external check, without its secrets
@@ -160,23 +137,14 @@ pub async fn remove(
     responses((status = 200, body = api::ExternalCheck)),
 )]
 pub async fn show(
-    State(api): State<Arc<ApiContext>>,
-    Path((fleet, name)): Path<(String, String)>,
-    read: ReadOptions,
+    FleetItemPath(fleet, name): FleetItemPath,
+    read: ResourceRead,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
-    let view = read_state(&api, &read, &[WatchTopic::Fleets]).await?;
-    require_fleet(&view.state, &fleet)?;
-    let resource = ResourceKey::Check(fleet.clone(), name.clone());
-    let Some(check) = view.state.fleet_judge(&fleet).checks.get(&name) else {
-        return Err(not_found(resource));
-    };
-    Ok(resource_response(
-        &api,
-        &view,
-        &resource,
-        to_api_check(&name, check),
-    ))
+    read.show(ResourceKey::Check(fleet.clone(), name.clone()), |state| {
+        let check = state.fleet_judge(&fleet).checks.get(&name)?;
+        Some(to_api_check(&name, check))
+    })
+    .await
 }
 
 #[cfg(test)]

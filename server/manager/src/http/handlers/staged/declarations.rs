@@ -1,27 +1,15 @@
 //! Handlers for the rule that losses need a declaration.
 
-use std::sync::Arc;
-
-use axum::{
-    body::Bytes,
-    extract::{Path, State},
-    http::HeaderMap,
-    response::Response,
-};
+use axum::{body::Bytes, response::Response};
 use krakend_api as api;
-use krakend_domain::{ClusterState, Command, FleetName, ResourceKey, WatchTopic};
+use krakend_domain::{ClusterState, Command, FleetName, ResourceKey};
 
-use crate::{
-    http::{
-        ApiContext,
-        auth::caller::ApiCaller,
-        handlers::{configuration::parse_fleet_name, tokens::parse_json_object},
-        openapi::common,
-        precondition::{propose_update, resource_response},
-        problem::ApiError,
-        read::{ReadOptions, read_state},
-    },
-    publishing::require_fleet,
+use crate::http::{
+    body::parse_json_object,
+    openapi::common,
+    path::FleetPath,
+    problem::ApiError,
+    resource::{ResourceRead, WriteRequest},
 };
 
 pub fn stored_rule(state: &ClusterState, fleet: &FleetName) -> api::DeclarationRule {
@@ -46,21 +34,11 @@ pub fn set_command(fleet: &FleetName, rule: api::DeclarationRule, by: &str) -> C
     params(common::Fleet, common::Read),
     responses((status = 200, body = api::DeclarationRule)),
 )]
-pub async fn show(
-    State(api): State<Arc<ApiContext>>,
-    Path(fleet): Path<String>,
-    read: ReadOptions,
-) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
-    let view = read_state(&api, &read, &[WatchTopic::Fleets]).await?;
-    require_fleet(&view.state, &fleet)?;
-    let rule = stored_rule(&view.state, &fleet);
-    Ok(resource_response(
-        &api,
-        &view,
-        &ResourceKey::Declarations(fleet),
-        rule,
-    ))
+pub async fn show(FleetPath(fleet): FleetPath, read: ResourceRead) -> Result<Response, ApiError> {
+    read.show(ResourceKey::Declarations(fleet.clone()), |state| {
+        Some(stored_rule(state, &fleet))
+    })
+    .await
 }
 
 /// Set whether losses need a declaration
@@ -76,17 +54,14 @@ pub async fn show(
     responses((status = 204, description = "The rule is stored")),
 )]
 pub async fn set(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path(fleet): Path<String>,
-    headers: HeaderMap,
+    FleetPath(fleet): FleetPath,
+    write: WriteRequest,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let fingerprint: [&[u8]; 3] = [b"PUT declarations", fleet.as_bytes(), &body];
-    let fleet = parse_fleet_name(&fleet)?;
     let rule = parse_json_object(&body, "{\"required\": true}")?;
-    let command = set_command(&fleet, rule, &caller.name);
-    let resource = ResourceKey::Declarations(fleet);
-    let written = propose_update(&api, &caller, &headers, &fingerprint, resource, command).await?;
+    let command = set_command(&fleet, rule, &write.caller.name);
+    let written = write
+        .set(ResourceKey::Declarations(fleet), &body, command)
+        .await?;
     Ok(written.no_content())
 }

@@ -1,27 +1,15 @@
 //! Handlers that enforce a fleet's policy.
 
-use std::sync::Arc;
-
-use axum::{
-    body::Bytes,
-    extract::{Path, State},
-    http::HeaderMap,
-    response::Response,
-};
+use axum::{body::Bytes, response::Response};
 use krakend_api as api;
-use krakend_domain::{Command, FleetName, PolicyEnforcement, ResourceKey, WatchTopic};
+use krakend_domain::{Command, FleetName, PolicyEnforcement, ResourceKey};
 
-use crate::{
-    http::{
-        ApiContext,
-        auth::caller::ApiCaller,
-        handlers::{configuration::parse_fleet_name, tokens::parse_json_object},
-        openapi::common,
-        precondition::{not_found, propose_update, resource_response},
-        problem::ApiError,
-        read::{ReadOptions, read_state},
-    },
-    publishing::require_fleet,
+use crate::http::{
+    body::parse_json_object,
+    openapi::common,
+    path::FleetPath,
+    problem::ApiError,
+    resource::{ResourceRead, WriteRequest},
 };
 
 pub fn to_api_enforcement(enforcement: PolicyEnforcement) -> api::Enforcement {
@@ -50,24 +38,11 @@ pub fn set_command(fleet: &FleetName, enforcement: Option<api::Enforcement>, by:
     params(common::Fleet, common::Read),
     responses((status = 200, body = api::Enforcement)),
 )]
-pub async fn show(
-    State(api): State<Arc<ApiContext>>,
-    Path(fleet): Path<String>,
-    read: ReadOptions,
-) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
-    let view = read_state(&api, &read, &[WatchTopic::Fleets]).await?;
-    require_fleet(&view.state, &fleet)?;
-    let resource = ResourceKey::Enforcement(fleet.clone());
-    let Some(enforcement) = view.state.enforcement(&fleet) else {
-        return Err(not_found(resource));
-    };
-    Ok(resource_response(
-        &api,
-        &view,
-        &resource,
-        to_api_enforcement(enforcement),
-    ))
+pub async fn show(FleetPath(fleet): FleetPath, read: ResourceRead) -> Result<Response, ApiError> {
+    read.show(ResourceKey::Enforcement(fleet.clone()), |state| {
+        state.enforcement(&fleet).map(to_api_enforcement)
+    })
+    .await
 }
 
 /// Enforce a fleet's policy
@@ -83,18 +58,15 @@ pub async fn show(
     responses((status = 204, description = "The policy is enforced")),
 )]
 pub async fn set(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path(fleet): Path<String>,
-    headers: HeaderMap,
+    FleetPath(fleet): FleetPath,
+    write: WriteRequest,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let fingerprint: [&[u8]; 3] = [b"PUT enforcement", fleet.as_bytes(), &body];
-    let fleet = parse_fleet_name(&fleet)?;
     let enforcement = parse_json_object(&body, "{\"second_person\"?}")?;
-    let command = set_command(&fleet, Some(enforcement), &caller.name);
-    let resource = ResourceKey::Enforcement(fleet);
-    let written = propose_update(&api, &caller, &headers, &fingerprint, resource, command).await?;
+    let command = set_command(&fleet, Some(enforcement), &write.caller.name);
+    let written = write
+        .set(ResourceKey::Enforcement(fleet), &body, command)
+        .await?;
     Ok(written.no_content())
 }
 
@@ -107,15 +79,9 @@ pub async fn set(
     responses((status = 204, description = "The policy is not enforced")),
 )]
 pub async fn remove(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path(fleet): Path<String>,
-    headers: HeaderMap,
+    FleetPath(fleet): FleetPath,
+    write: WriteRequest,
 ) -> Result<Response, ApiError> {
-    let fingerprint: [&[u8]; 2] = [b"DELETE enforcement", fleet.as_bytes()];
-    let fleet = parse_fleet_name(&fleet)?;
-    let command = set_command(&fleet, None, &caller.name);
-    let resource = ResourceKey::Enforcement(fleet);
-    let written = propose_update(&api, &caller, &headers, &fingerprint, resource, command).await?;
-    Ok(written.no_content())
+    let command = set_command(&fleet, None, &write.caller.name);
+    write.remove(ResourceKey::Enforcement(fleet), command).await
 }

@@ -1,17 +1,12 @@
 //! Converts the judge's thresholds and exclusions to and from their API form, for a fleet and for a single rollout.
 
-use std::{str::FromStr, sync::Arc};
+use std::str::FromStr;
 
-use axum::{
-    body::Bytes,
-    extract::{Path, State},
-    http::HeaderMap,
-    response::Response,
-};
+use axum::{body::Bytes, response::Response};
 use krakend_api as api;
 use krakend_domain::{
     Command, ExpectedFinding, FindingKind, JUDGE_LEVEL, JudgeOptions, JudgeSettings, PolicyError,
-    ResourceKey, WatchTopic,
+    ResourceKey,
 };
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -19,14 +14,12 @@ use utoipa::IntoParams;
 use super::options::bad_policy;
 use crate::http::{
     ApiContext,
-    auth::caller::ApiCaller,
-    handlers::{configuration::parse_fleet_name, tokens::parse_json_object},
+    body::parse_json_object,
     openapi::common,
-    precondition::{propose_update, resource_response},
+    path::FleetPath,
     problem::ApiError,
-    read::{ReadOptions, read_state},
+    resource::{ResourceRead, WriteRequest},
 };
-use crate::publishing::require_fleet;
 
 const PPM_PER_POINT: f64 = 10_000.0;
 
@@ -159,23 +152,17 @@ pub fn to_api_settings(settings: &JudgeSettings) -> api::JudgeSettings {
     responses((status = 204, description = "The settings are stored")),
 )]
 pub async fn set(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path(fleet): Path<String>,
-    headers: HeaderMap,
+    FleetPath(fleet): FleetPath,
+    write: WriteRequest,
     body: Bytes,
 ) -> Result<Response, ApiError> {
+    let settings = parse_json_object(&body, "settings such as {\"error_margin\": 0.5}")?;
     let command = Command::SetJudgeSettings {
-        fleet: parse_fleet_name(&fleet)?,
-        settings: parse_settings(&parse_json_object(
-            &body,
-            "settings such as {\"error_margin\": 0.5}",
-        )?)?,
-        by: caller.name.clone(),
+        fleet: fleet.clone(),
+        settings: parse_settings(&settings)?,
+        by: write.author(),
     };
-    let fingerprint: [&[u8]; 3] = [b"PUT judge", fleet.as_bytes(), &body];
-    let resource = ResourceKey::Judge(parse_fleet_name(&fleet)?);
-    let written = propose_update(&api, &caller, &headers, &fingerprint, resource, command).await?;
+    let written = write.set(ResourceKey::Judge(fleet), &body, command).await?;
     Ok(written.no_content())
 }
 
@@ -187,19 +174,9 @@ pub async fn set(
     params(common::Fleet, common::Read),
     responses((status = 200, body = api::JudgeSettings)),
 )]
-pub async fn show(
-    State(api): State<Arc<ApiContext>>,
-    Path(fleet): Path<String>,
-    read: ReadOptions,
-) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
-    let view = read_state(&api, &read, &[WatchTopic::Fleets]).await?;
-    require_fleet(&view.state, &fleet)?;
-    let body = to_api_settings(&view.state.fleet_judge(&fleet).settings);
-    Ok(resource_response(
-        &api,
-        &view,
-        &ResourceKey::Judge(fleet),
-        body,
-    ))
+pub async fn show(FleetPath(fleet): FleetPath, read: ResourceRead) -> Result<Response, ApiError> {
+    read.show(ResourceKey::Judge(fleet.clone()), |state| {
+        Some(to_api_settings(&state.fleet_judge(&fleet).settings))
+    })
+    .await
 }

@@ -24,17 +24,16 @@ use krakend_domain::{
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use super::{
-    configuration::{HistoryPageQuery, parse_fleet_name},
-    tokens::parse_json,
-};
+use super::configuration::HistoryPageQuery;
 use crate::{
     clock::now_ms,
     http::{
         ApiContext,
         auth::{caller::ApiCaller, permission::Permission},
+        body::parse_json,
         middleware::deadline::request_deadline,
         openapi::common,
+        path::{FleetItemPath, FleetPath, parse_fleet_name},
         problem::ApiError,
         read::{ReadOptions, json_response, linearizable, read_state},
         to_api,
@@ -59,11 +58,10 @@ const TOPICS: [WatchTopic; 2] = [WatchTopic::Fleets, WatchTopic::Nodes];
 )]
 pub async fn list(
     State(api): State<Arc<ApiContext>>,
-    Path(fleet): Path<String>,
+    FleetPath(fleet): FleetPath,
     Query(query): Query<HistoryPageQuery>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
     let view = read_state(&api, &read, &TOPICS).await?;
     require_fleet(&view.state, &fleet)?;
     let (page, next_cursor) = query.page(view.state.rollouts(&fleet), |it| it.id);
@@ -87,10 +85,9 @@ pub async fn list(
 )]
 pub async fn show(
     State(api): State<Arc<ApiContext>>,
-    Path((fleet, id)): Path<(String, u64)>,
+    FleetItemPath(fleet, id): FleetItemPath<u64>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
     let view = read_state(&api, &read, &TOPICS).await?;
     require_fleet(&view.state, &fleet)?;
     let rollout = view.state.continued_rollout(&fleet, id)?;
@@ -114,17 +111,14 @@ pub async fn show(
 pub async fn begin(
     State(api): State<Arc<ApiContext>>,
     caller: ApiCaller,
-    Path(fleet): Path<String>,
+    FleetPath(fleet): FleetPath,
     Query(rollout_options): Query<RolloutOptionsQuery>,
     Query(judge_options): Query<JudgeOptionsQuery>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
     let caller = caller.with_override(rollout_options.override_reason.as_deref())?;
-    let (fleet, rollout_options) = (
-        parse_fleet_name(&fleet)?,
-        rollout_options.into_options(&caller)?,
-    );
+    let (fleet, rollout_options) = (fleet.clone(), rollout_options.into_options(&caller)?);
     let params: api::RolloutRequest =
         parse_json(&body, "{} or {\"gateway\": \"krakend\" | \"embedded\"}")?;
     let judge_options = judge_options.into_options(&api)?;

@@ -1,39 +1,23 @@
 //! Handlers for a fleet's rollout policy, and for freezing and unfreezing the fleet.
 
-use std::sync::Arc;
-
-use axum::{
-    Json,
-    body::Bytes,
-    extract::{Path, State},
-    http::HeaderMap,
-    response::{IntoResponse, Response},
-};
+use axum::{body::Bytes, response::Response};
 use krakend_api as api;
 use krakend_domain::{
     ClusterState, Command, FleetName, ResourceKey, RolloutChange, RolloutOptions, USAGE_LEVEL,
-    WatchTopic, plan_batches,
+    plan_batches,
 };
 
 use super::{
     checks::to_api_check, declarations::stored_rule, enforcement::to_api_enforcement,
     judge::to_api_settings, options, rollout_view,
 };
-use crate::{
-    http::{
-        ApiContext,
-        auth::caller::ApiCaller,
-        handlers::{
-            configuration::{MAX_MESSAGE_CHARS, parse_fleet_name},
-            tokens::parse_json,
-        },
-        middleware::deadline::request_deadline,
-        openapi::common,
-        precondition::{not_found, propose_update, resource_response},
-        problem::ApiError,
-        read::{ReadOptions, linearizable, read_state},
-    },
-    publishing::require_fleet,
+use crate::http::{
+    body::parse_json,
+    handlers::configuration::MAX_MESSAGE_CHARS,
+    openapi::common,
+    path::FleetPath,
+    problem::ApiError,
+    resource::{ResourceRead, WriteRequest},
 };
 
 fn fleet_policy(state: &ClusterState, fleet: &FleetName) -> api::FleetPolicy {
@@ -78,21 +62,11 @@ fn fleet_policy(state: &ClusterState, fleet: &FleetName) -> api::FleetPolicy {
     params(common::Fleet, common::Read),
     responses((status = 200, body = api::FleetPolicy)),
 )]
-pub async fn show(
-    State(api): State<Arc<ApiContext>>,
-    Path(fleet): Path<String>,
-    read: ReadOptions,
-) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
-    let view = read_state(&api, &read, &[WatchTopic::Fleets, WatchTopic::Nodes]).await?;
-    require_fleet(&view.state, &fleet)?;
-    let body = fleet_policy(&view.state, &fleet);
-    Ok(resource_response(
-        &api,
-        &view,
-        &ResourceKey::Policy(fleet),
-        body,
-    ))
+pub async fn show(FleetPath(fleet): FleetPath, read: ResourceRead) -> Result<Response, ApiError> {
+    read.show(ResourceKey::Policy(fleet.clone()), |state| {
+        Some(fleet_policy(state, &fleet))
+    })
+    .await
 }
 
 /// Replace a fleet's rollout policy
@@ -107,24 +81,20 @@ pub async fn show(
     responses((status = 200, body = api::FleetPolicy)),
 )]
 pub async fn set(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path(fleet): Path<String>,
-    headers: HeaderMap,
+    FleetPath(fleet): FleetPath,
+    write: WriteRequest,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
     let params = parse_json(&body, "a policy such as {\"recommended\": true}")?;
     let command = Command::SetPolicy {
         fleet: fleet.clone(),
         policy: Some(options::parse_policy(params)?),
-        by: caller.name.clone(),
+        by: write.author(),
     };
-    let fingerprint: [&[u8]; 3] = [b"PUT policy", fleet.as_str().as_bytes(), &body];
-    let resource = ResourceKey::Policy(fleet.clone());
-    let written = propose_update(&api, &caller, &headers, &fingerprint, resource, command).await?;
-    let view = linearizable(&api, request_deadline(&headers)?).await?;
-    Ok(written.with_headers(Json(fleet_policy(&view.state, &fleet)).into_response()))
+    let written = write
+        .set(ResourceKey::Policy(fleet.clone()), &body, command)
+        .await?;
+    Ok(written.json(fleet_policy(&write.view().await?.state, &fleet)))
 }
 
 /// Remove a fleet's rollout policy
@@ -138,20 +108,15 @@ pub async fn set(
     responses((status = 204, description = "The fleet now has no policy")),
 )]
 pub async fn remove(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path(fleet): Path<String>,
-    headers: HeaderMap,
+    FleetPath(fleet): FleetPath,
+    write: WriteRequest,
 ) -> Result<Response, ApiError> {
     let command = Command::SetPolicy {
-        fleet: parse_fleet_name(&fleet)?,
+        fleet: fleet.clone(),
         policy: None,
-        by: caller.name.clone(),
+        by: write.author(),
     };
-    let fingerprint: [&[u8]; 2] = [b"DELETE policy", fleet.as_bytes()];
-    let resource = ResourceKey::Policy(parse_fleet_name(&fleet)?);
-    let written = propose_update(&api, &caller, &headers, &fingerprint, resource, command).await?;
-    Ok(written.no_content())
+    write.remove(ResourceKey::Policy(fleet), command).await
 }
 
 /// Freeze a fleet
@@ -167,10 +132,8 @@ pub async fn remove(
     responses((status = 204, description = "The fleet is frozen")),
 )]
 pub async fn freeze(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path(fleet): Path<String>,
-    headers: HeaderMap,
+    FleetPath(fleet): FleetPath,
+    write: WriteRequest,
     body: Bytes,
 ) -> Result<Response, ApiError> {
     let params: api::FreezeRequest = parse_json(&body, "{\"reason\"?}")?;
@@ -179,13 +142,13 @@ pub async fn freeze(
         return Err(ApiError::bad_request("message-too-long", text));
     }
     let command = Command::SetFreeze {
-        fleet: parse_fleet_name(&fleet)?,
+        fleet: fleet.clone(),
         reason: Some(params.reason.trim().into()),
-        by: caller.name.clone(),
+        by: write.author(),
     };
-    let fingerprint: [&[u8]; 3] = [b"PUT freeze", fleet.as_bytes(), &body];
-    let resource = ResourceKey::Freeze(parse_fleet_name(&fleet)?);
-    let written = propose_update(&api, &caller, &headers, &fingerprint, resource, command).await?;
+    let written = write
+        .set(ResourceKey::Freeze(fleet), &body, command)
+        .await?;
     Ok(written.no_content())
 }
 
@@ -198,20 +161,15 @@ pub async fn freeze(
     responses((status = 204, description = "The fleet is not frozen")),
 )]
 pub async fn unfreeze(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path(fleet): Path<String>,
-    headers: HeaderMap,
+    FleetPath(fleet): FleetPath,
+    write: WriteRequest,
 ) -> Result<Response, ApiError> {
     let command = Command::SetFreeze {
-        fleet: parse_fleet_name(&fleet)?,
+        fleet: fleet.clone(),
         reason: None,
-        by: caller.name.clone(),
+        by: write.author(),
     };
-    let fingerprint: [&[u8]; 2] = [b"DELETE freeze", fleet.as_bytes()];
-    let resource = ResourceKey::Freeze(parse_fleet_name(&fleet)?);
-    let written = propose_update(&api, &caller, &headers, &fingerprint, resource, command).await?;
-    Ok(written.no_content())
+    write.remove(ResourceKey::Freeze(fleet), command).await
 }
 
 /// Get a fleet's freeze
@@ -223,21 +181,11 @@ pub async fn unfreeze(
     responses((status = 200, body = api::Freeze)),
 )]
 pub async fn show_freeze(
-    State(api): State<Arc<ApiContext>>,
-    Path(fleet): Path<String>,
-    read: ReadOptions,
+    FleetPath(fleet): FleetPath,
+    read: ResourceRead,
 ) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
-    let view = read_state(&api, &read, &[WatchTopic::Fleets]).await?;
-    require_fleet(&view.state, &fleet)?;
-    let resource = ResourceKey::Freeze(fleet.clone());
-    let Some(freeze) = view.state.freeze(&fleet) else {
-        return Err(not_found(resource));
-    };
-    Ok(resource_response(
-        &api,
-        &view,
-        &resource,
-        rollout_view::freeze(freeze),
-    ))
+    read.show(ResourceKey::Freeze(fleet.clone()), |state| {
+        state.freeze(&fleet).map(rollout_view::freeze)
+    })
+    .await
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, openapi::Object};
 use uuid::Uuid;
 
-use crate::http::handlers::{configuration, incidents::parse_time};
+use crate::http::{handlers::incidents::parse_time, path::parse_fleet_name};
 use crate::http::{openapi::common, problem::ApiError};
 
 const MAX_TOP: usize = 2_000;
@@ -90,7 +90,7 @@ pub fn parse_query(
     now: u64,
 ) -> Result<ParsedQuery, ApiError> {
     let fleet = match &query.fleet {
-        Some(name) => configuration::parse_fleet_name(name)?,
+        Some(name) => parse_fleet_name(name)?,
         None => FleetName::default_fleet(),
     };
     let to = parse_time("to", query.to.as_deref())?.unwrap_or(now + MINUTE_MS);

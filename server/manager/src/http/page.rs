@@ -1,0 +1,29 @@
+//! Pagination of lists that are sorted by id.
+
+use serde::Deserialize;
+use uuid::Uuid;
+
+/// Pagination parameters of a list that is sorted by ids of type `I`.
+#[derive(Debug, Default, Deserialize)]
+pub struct IdCursorQuery<I = Uuid> {
+    /// Id after which the page begins.
+    cursor: Option<I>,
+    limit: Option<usize>,
+}
+
+impl<I: PartialOrd + ToString> IdCursorQuery<I> {
+    /// Returns one page of records, which must be sorted by id, and the cursor of the next page.
+    pub fn page<R>(
+        &self,
+        records: impl Iterator<Item = R>,
+        id: impl Fn(&R) -> I,
+    ) -> (Vec<R>, Option<String>) {
+        let limit = self.limit.unwrap_or(1_000).clamp(1, 1_000);
+        let after = |it: &R| self.cursor.as_ref().is_none_or(|cursor| id(it) > *cursor);
+        let mut page: Vec<_> = records.filter(after).take(limit + 1).collect();
+        let more = page.len() > limit;
+        page.truncate(limit);
+        let next = page.last().filter(|_| more).map(|it| id(it).to_string());
+        (page, next)
+    }
+}
