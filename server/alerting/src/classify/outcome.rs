@@ -54,6 +54,8 @@ pub struct Period {
     pub bad: u64,
     /// The complete responses below 400 that are not bad.
     pub served: u64,
+    /// The requests that are neither served nor bad, also the rate-limited ones.
+    pub failed_otherwise: u64,
     /// Rate-limited requests count only where they are bad, because the retries that a limit
     /// rejects would hide an outage.
     pub total: u64,
@@ -204,11 +206,13 @@ impl OutcomeCounts {
     pub fn to_period(self, bad: Outcomes, start_ms: Millis, minutes: f64) -> Period {
         let bad_count = self.sum(bad);
         let total = self.total() - self.sum(Outcomes(Outcomes::LIMITED.0 & !bad.0));
+        let served = self.sum(Outcomes(Outcomes::SERVED.0 & !bad.0));
         Period {
             start_ms,
             minutes,
             bad: bad_count,
-            served: self.sum(Outcomes(Outcomes::SERVED.0 & !bad.0)),
+            served,
+            failed_otherwise: self.total().saturating_sub(served + bad_count),
             total: total.max(bad_count),
         }
     }
@@ -248,6 +252,7 @@ impl Add for Period {
             minutes: self.minutes + older.minutes,
             bad: self.bad + older.bad,
             served: self.served + older.served,
+            failed_otherwise: self.failed_otherwise + older.failed_otherwise,
             total: self.total + older.total,
         }
     }

@@ -364,7 +364,16 @@ fn partial_collapse(periods: &[Period], share: f64, min_errors: u64) -> Option<C
     let usual = Period::sum(window(earlier, 2.0, USUAL_REQUESTS));
     let since = Period::sum(after);
     let lost = baseline.lost(since);
-    let new_bad = since.bad as f64 - usual.bad as f64 * since.minutes / usual.minutes;
+    let rise = |count: fn(Period) -> u64| {
+        count(since) as f64 - count(usual) as f64 * since.minutes / usual.minutes
+    };
+    let new_bad = rise(|period| period.bad);
+    // Of two kinds of failures that rise together, the one that matches the loss has caused it. The
+    // other is additional traffic, as a scanner's during maintenance.
+    let new_others = rise(|period| period.failed_otherwise);
+    if new_others >= lost / 2.0 && (new_others - lost).abs() < (new_bad - lost).abs() {
+        return None;
+    }
     let is_total = lost >= 9.0 * since.served as f64;
     let margin = (1.0 - usual.share()) * share;
     let has_replaced = lost.min(new_bad) >= min_errors as f64

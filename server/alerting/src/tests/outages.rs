@@ -242,3 +242,15 @@ fn a_client_that_has_spent_its_limit_only_warns() {
     assert_eq!(incident.severity, IncidentSeverity::Warning);
     assert_eq!(leader.pages, [""; 0]);
 }
+
+#[test]
+fn a_scanner_is_not_blamed_for_the_successes_that_a_spent_limit_has_cost() {
+    let mut leader = TestLeader::new();
+    let load = [
+        responses("/users", 429, 18),
+        responses("/users", 200, 2),
+        responses("/users", 401, 40),
+    ];
+    leader.serve(10 * MINUTE_MS, &except(load));
+    assert_eq!(leader.pages, [""; 0]);
+}
