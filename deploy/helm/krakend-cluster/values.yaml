@@ -75,6 +75,8 @@ managers:
     enabled: true
     every: 1h
     keep: 24
+    # Public keys from age-keygen. With any, the backups are encrypted, and the managers cannot read them.
+    recipients: []
     # Each manager gets a volume for the backups that it writes while it leads.
     size: 8Gi
     storageClass: ""

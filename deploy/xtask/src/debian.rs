@@ -45,6 +45,14 @@ pub const ALERTMANAGER: DebianTool = DebianTool {
     companions: &[],
 };
 
+/// Makes keys and opens encrypted backups in tests.
+pub const AGE: DebianTool = DebianTool {
+    name: "age",
+    packages: &["age"],
+    program: "usr/bin/age",
+    companions: &["age-keygen"],
+};
+
 /// The backend of the gateway's benchmark.
 pub const NGINX: DebianTool = DebianTool {
     name: "nginx",

@@ -5,7 +5,7 @@ use anyhow::{Result, bail};
 use crate::{
     conda::CondaEnvironment,
     contract,
-    debian::{ALERTMANAGER, HAPROXY, PROMETHEUS},
+    debian::{AGE, ALERTMANAGER, HAPROXY, PROMETHEUS},
     krakend, nextest, npm, prerequisites, run,
 };
 
@@ -30,7 +30,7 @@ pub fn run() -> Result<()> {
 /// See [`run`].
 pub fn ensure(require_all: bool) -> Result<()> {
     prerequisites::for_full_test(require_all)?;
-    for tool in [PROMETHEUS, ALERTMANAGER] {
+    for tool in [PROMETHEUS, ALERTMANAGER, AGE] {
         let name = tool.name;
         match tool.ensure()? {
             Some(path) => eprintln!("setup: {}", path.display()),

@@ -12,7 +12,7 @@ use anyhow::{Context, Result};
 use krakend_web_build::{Artifact, bindgen_build_command, cache_dir, run_build};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::debian::{ALERTMANAGER, PROMETHEUS};
+use crate::debian::{AGE, ALERTMANAGER, PROMETHEUS};
 use crate::run::{self, TempDir};
 use crate::{build, deploy_lint, krakend, nextest, prerequisites, setup, web};
 use quick::SuiteChoice;
@@ -176,6 +176,9 @@ fn full_environment(skips_file: &Path) -> Result<Environment> {
     }
     if let Some(program) = ALERTMANAGER.ensure()? {
         environment.push(("ALERTMANAGER_BIN", program.into()));
+    }
+    if let Some(program) = AGE.ensure()? {
+        environment.push(("AGE_BIN", program.into()));
     }
     if let Some(dir) = PROMETHEUS.ensure()?.as_deref().and_then(Path::parent) {
         environment.push(("PROMETHEUS_DIR", dir.into()));

@@ -1,8 +1,12 @@
 //! Tests the backups that managers write on a schedule.
 
-use std::{path::Path, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+    time::Duration,
+};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::{
     ScenarioOptions,
     http::HttpRequest,
@@ -11,6 +15,8 @@ use jepsen_like_tests::{
     wait::{PollResult, until},
 };
 use serde_json::Value;
+
+use crate::{group::ManagerGroup, operator};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const RETAINED_BACKUPS: usize = 3;
@@ -146,4 +152,63 @@ async fn assert_newest_is_readable(cluster: &ScenarioCluster, dir: &Path) -> Res
         ))
     })
     .await
+}
+
+fn stdout_of(command: &mut Command) -> Result<String> {
+    let output = command.output()?;
+    ensure!(
+        output.status.success(),
+        "{command:?}: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_encrypted_backup_opens_with_the_age_program_and_is_restored_with_its_key() -> Result<()>
+{
+    let Some(age) = std::env::var_os("AGE_BIN").map(PathBuf::from) else {
+        krakend_test_tools::skip("there is no age: `cargo xtask test --full` fetches it");
+        return Ok(());
+    };
+    let dir = tempfile::tempdir()?;
+    let [key, backups, plain] =
+        ["key.txt", "backups", "plain.backup"].map(|name| dir.path().join(name));
+    let keygen = age.with_file_name("age-keygen");
+    stdout_of(Command::new(&keygen).arg("-o").arg(&key))?;
+    let recipient = stdout_of(Command::new(&keygen).arg("-y").arg(&key))?;
+    std::fs::create_dir(&backups)?;
+    let settings = format!(
+        "backup_dir: {}\nbackup_recipients: {recipient}",
+        backups.display()
+    );
+    let group = ManagerGroup::start_with_settings(1, &settings).await?;
+    let encrypted = until("there is a backup", TIMEOUT, || async {
+        let status = group.status(0).await?;
+        Ok(match status["last_backup"]["file"].as_str() {
+            Some(name) => PollResult::Ready(backups.join(name)),
+            None => PollResult::Pending(status.to_string()),
+        })
+    })
+    .await?;
+
+    let snapshot =
+        |arguments: &[&str]| operator::command(&group, &[&["snapshot"], arguments].concat());
+    let error = stdout_of(snapshot(&["inspect"])?.arg(&encrypted)).expect_err("it is encrypted");
+    ensure!(error.to_string().contains("--identity"), "{error}");
+    stdout_of(
+        Command::new(&age)
+            .args(["--decrypt", "--identity"])
+            .arg(&key)
+            .arg("--output")
+            .args([&plain, &encrypted]),
+    )?;
+    ensure!(stdout_of(snapshot(&["inspect"])?.arg(&plain))?.contains("verified"));
+    let mut restore = snapshot(&["restore", "--identity"])?;
+    restore
+        .args([&key, &encrypted])
+        .arg("--data-dir")
+        .arg(dir.path().join("restored"));
+    ensure!(stdout_of(&mut restore)?.contains("epoch 2"));
+    Ok(())
 }

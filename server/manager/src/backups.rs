@@ -11,7 +11,7 @@ use anyhow::Context;
 use krakend_alerting::{ActiveAlarm, AlarmKind};
 use krakend_api as api;
 use krakend_domain::{BackupReport, BackupStatus, ClusterState, Command, Millis, plural};
-use krakend_raft::{BackupDirectory, BackupMeta, GroupHandle, StoredBackup, backup_file_name};
+use krakend_raft::{BackupDirectory, BackupMeta, GroupHandle, StoredBackup};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -110,7 +110,7 @@ async fn back_up(
         Ok((meta, stored)) => {
             volume.record(&stored, settings);
             let bytes = stored.bytes;
-            let file = backup_file_name(&meta);
+            let file = stored.file_name;
             tracing::info!(
                 "wrote the backup {file}, {bytes} bytes, index {}",
                 meta.index
@@ -154,6 +154,7 @@ async fn write(
         retain_count: settings.retain_count,
         data_dir: manager.data_dir.clone(),
         reserve_bytes: manager.disk_reserve_bytes,
+        recipients: settings.recipients.clone(),
     };
     let written_meta = meta.clone();
     let stored =
@@ -226,6 +227,7 @@ mod tests {
             dir: "/b".into(),
             interval_ms: HOUR,
             retain_count: 2,
+            recipients: None,
         }
     }
 

@@ -22,6 +22,9 @@
 {{- end }}
 {{- if $values.backups.enabled }}
 {{- $_ := merge $settings (dict "backup_dir" "/var/backups/krakend" "backup_every" $values.backups.every "backup_keep" $values.backups.keep) }}
+{{- with $values.backups.recipients }}
+{{- $_ := set $settings "backup_recipients" . }}
+{{- end }}
 {{- end }}
 {{- if .Values.serviceMonitor.enabled }}
 {{- $_ := set $settings "metrics_open" true }}

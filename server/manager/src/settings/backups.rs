@@ -2,12 +2,15 @@
 
 use std::path::PathBuf;
 
-use krakend_settings::parse_duration;
+use krakend_raft::BackupRecipients;
+use krakend_settings::{parse_duration, parse_list};
 
 use super::{PartialSettings, SettingsError};
 
 /// Upper bound for the `backup_keep` setting.
 const MAX_BACKUPS: usize = 10_000;
+/// Stands for the recipients in errors, because one may be a secret key by mistake.
+const HIDDEN_KEYS: &str = "…";
 
 /// Where the leader writes backups, and how often.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,6 +19,7 @@ pub struct BackupSettings {
     pub interval_ms: u64,
     /// How many of the newest backups are retained.
     pub retain_count: usize,
+    pub recipients: Option<BackupRecipients>,
 }
 
 /// Validates the backup settings. `None` if `backup_dir` is not set.
@@ -28,6 +32,13 @@ pub(super) fn resolve(partial: &PartialSettings) -> Result<Option<BackupSettings
     let Some(dir) = &partial.backup_dir else {
         let dependent = [
             ("backup_every", partial.backup_every.clone()),
+            (
+                "backup_recipients",
+                partial
+                    .backup_recipients
+                    .as_ref()
+                    .map(|_| HIDDEN_KEYS.into()),
+            ),
             (
                 "backup_keep",
                 partial
@@ -51,7 +62,13 @@ pub(super) fn resolve(partial: &PartialSettings) -> Result<Option<BackupSettings
         let reason = format!("use 1 to {MAX_BACKUPS}");
         return Err(invalid("backup_keep", retain_count.to_string(), &reason));
     }
+    // An empty list is an error, so that an unset variable does not turn encryption off.
+    let recipients = partial.backup_recipients.as_ref().map(|keys| {
+        BackupRecipients::new(parse_list(keys))
+            .map_err(|error| invalid("backup_recipients", HIDDEN_KEYS.into(), &error.to_string()))
+    });
     Ok(Some(BackupSettings {
+        recipients: recipients.transpose()?,
         dir: dir.clone(),
         interval_ms: interval_s.saturating_mul(1000),
         retain_count,
@@ -77,9 +94,14 @@ mod tests {
             ("backup_dir: /b\nbackup_every: 1", "backup_every"),
             ("backup_dir: /b\nbackup_every: 0s", "backup_every"),
             ("backup_dir: /b\nbackup_keep: 0", "backup_keep"),
+            (
+                "backup_dir: /b\nbackup_recipients: AGE-SECRET-KEY-1X",
+                "age-keygen -y",
+            ),
         ] {
             let error = resolve(&partial(text)).expect_err(text);
             assert!(error.to_string().contains(key), "{error}");
+            assert!(!error.to_string().contains("SECRET"), "{error}");
         }
     }
 }

@@ -135,6 +135,7 @@ fn kind_label(key: &RecordKey) -> &'static str {
     match key {
         RecordKey::Meta
         | RecordKey::Lineage
+        | RecordKey::RestoreReview
         | RecordKey::Backup
         | RecordKey::Clock
         | RecordKey::Secret
@@ -166,7 +167,9 @@ fn kind_label(key: &RecordKey) -> &'static str {
         RecordKey::TokenScope(_) | RecordKey::TokenDetails(_) | RecordKey::AccessSettings => {
             "bounds of tokens"
         }
-        RecordKey::SignInProvider(_) | RecordKey::SignInRule(_) => "sign-in",
+        RecordKey::SignInProvider(_) | RecordKey::SignInRule(_) | RecordKey::RuleCombination => {
+            "sign-in"
+        }
         RecordKey::InputUsage(..) => "names in use",
         RecordKey::RequiredDeclarations(_)
         | RecordKey::Enforcement(_)
@@ -191,6 +194,7 @@ fn kind_label(key: &RecordKey) -> &'static str {
         RecordKey::Incident(_)
         | RecordKey::IncidentDetails(_)
         | RecordKey::Silences
+        | RecordKey::TeamAcknowledgement(_)
         | RecordKey::LabelSilence(_) => "incidents",
         RecordKey::Objective(..) => "objectives",
         RecordKey::Destination(_) | RecordKey::DestinationRouting(_) => "destinations",

@@ -14,10 +14,15 @@ use krakend_storage::{
 };
 use uuid::Uuid;
 
-use super::{BackupMeta, BackupSource, peek_backup, verify_backup};
+use super::{
+    BackupMeta, BackupSource,
+    encryption::{BackupRecipients, has_age_header},
+    peek_backup, verify_backup,
+};
 
 const PREFIX: &str = "krakend-";
 const SUFFIX: &str = ".backup";
+const ENCRYPTED_SUFFIX: &str = ".backup.age";
 
 /// Where scheduled backups go, and how many are retained.
 #[derive(Clone, Debug)]
@@ -28,11 +33,14 @@ pub struct BackupDirectory {
     pub data_dir: PathBuf,
     /// The setting for the data disk's reserve.
     pub reserve_bytes: Option<u64>,
+    /// If set, new backups are encrypted.
+    pub recipients: Option<BackupRecipients>,
 }
 
 /// A scheduled backup that was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredBackup {
+    pub file_name: String,
     pub bytes: u64,
     /// The number of this group's backups in the directory, including this one.
     pub retained_count: usize,
@@ -69,7 +77,28 @@ pub fn backup_file_name(meta: &BackupMeta) -> String {
     format!("{PREFIX}{time}-{:020}{SUFFIX}", meta.index)
 }
 
+/// The group that wrote a backup. An encrypted one has it in its name.
+fn group_of(path: &Path) -> Option<Uuid> {
+    match path.to_str()?.strip_suffix(ENCRYPTED_SUFFIX) {
+        Some(stem) => stem.rsplit('-').next()?.parse().ok(),
+        None => Some(peek_backup(path).ok()?.group_id),
+    }
+}
+
+fn is_intact(path: &Path) -> bool {
+    has_age_header(path) || verify_backup(path).is_ok()
+}
+
 impl BackupDirectory {
+    fn file_name(&self, meta: &BackupMeta) -> String {
+        let name = backup_file_name(meta);
+        if self.recipients.is_none() {
+            return name;
+        }
+        let stem = name.trim_end_matches(SUFFIX);
+        format!("{stem}-{}{ENCRYPTED_SUFFIX}", meta.group_id.simple())
+    }
+
     /// Writes a backup, blocking until it is durable. To make space it deletes this group's oldest backups, but never the newest
     /// intact one.
     pub fn store(
@@ -93,6 +122,7 @@ impl BackupDirectory {
         let retained_count = own.len() - surplus;
         let lacks_space = has_freed_space || has_retried || !self.has_space_for(bytes)?;
         Ok(StoredBackup {
+            file_name: self.file_name(meta),
             bytes,
             retained_count,
             is_volume_full: lacks_space && retained_count < self.retain_count,
@@ -148,12 +178,19 @@ impl BackupDirectory {
 
     fn write(&self, source: &BackupSource, meta: &BackupMeta) -> Result<u64, BackupDirectoryError> {
         // Backups at the same log index have the same content, so overwriting is safe.
-        let file = BackupFile::create(&self.dir.join(backup_file_name(meta)), true)?;
+        let file = BackupFile::create(&self.dir.join(self.file_name(meta)), true)?;
         let out = io::BufWriter::new(SpaceCheckedWriter::new(file, self.headroom()?));
-        let (out, written) = source.write(out, meta)?;
-        let file = out.into_inner().map_err(io::IntoInnerError::into_error)?;
-        file.into_file().publish(true)?;
-        Ok(written.bytes)
+        let out = match &self.recipients {
+            Some(recipients) => source.write(recipients.encrypt(out)?, meta)?.0.finish()?,
+            None => source.write(out, meta)?.0,
+        };
+        let file = out
+            .into_inner()
+            .map_err(io::IntoInnerError::into_error)?
+            .into_file();
+        let bytes = fs::metadata(file.path())?.len();
+        file.publish(true)?;
+        Ok(bytes)
     }
 
     fn headroom(&self) -> io::Result<Option<DiskHeadroom>> {
@@ -180,8 +217,7 @@ impl BackupDirectory {
 
     /// Returns `own` without its newest intact backup. If none is intact, the newest is spared instead.
     fn expendable(&self, mut own: Vec<String>) -> Vec<String> {
-        let is_intact = |name: &String| verify_backup(&self.dir.join(name)).is_ok();
-        match own.iter().rposition(is_intact) {
+        match own.iter().rposition(|name| is_intact(&self.dir.join(name))) {
             Some(newest_intact) => drop(own.remove(newest_intact)),
             None => drop(own.pop()),
         }
@@ -191,10 +227,10 @@ impl BackupDirectory {
     /// Lists the backups. Those of the groups in `lineage` are this group's own. Other files are ignored.
     fn list(&self, lineage: &[Uuid]) -> Result<BackupListing, FileError> {
         let mut names = self.file_names()?;
-        names.retain(|name| name.ends_with(SUFFIX));
+        names.retain(|name| name.ends_with(SUFFIX) || name.ends_with(ENCRYPTED_SUFFIX));
         names.sort();
         let (foreign, own) = names.into_iter().partition(|name| {
-            peek_backup(&self.dir.join(name)).is_ok_and(|meta| !lineage.contains(&meta.group_id))
+            group_of(&self.dir.join(name)).is_some_and(|group_id| !lineage.contains(&group_id))
         });
         Ok(BackupListing { own, foreign })
     }

@@ -8,6 +8,7 @@
 
 mod backup;
 mod backup_dir;
+mod encryption;
 mod error;
 mod inspect;
 mod new_group;
@@ -16,6 +17,7 @@ mod restore;
 
 pub use backup::{BackupContents, BackupSource, RecordKindStats, read_backup};
 pub use backup_dir::{BackupDirectory, BackupDirectoryError, StoredBackup, backup_file_name};
+pub use encryption::{BackupEncryptionError, BackupRecipients, decrypt_backup};
 pub use error::OfflineError;
 pub use inspect::{DataDirReport, StoredMember, inspect_data_dir};
 pub use krakend_storage::{BackupMeta, peek_backup, verify_backup};

@@ -14,6 +14,7 @@ use crate::{
     pairs::{KeyValuePair, KeyValueReader},
 };
 
+const AGE_MAGIC: &[u8] = b"age-encryption";
 const CHUNK_BYTES: usize = 64 * 1024;
 
 /// A backup is unusable. None of its content was applied.
@@ -21,6 +22,8 @@ const CHUNK_BYTES: usize = 64 * 1024;
 pub enum BackupError {
     #[error("{} is not a cluster backup: create one with `krakend-cluster-manager snapshot save FILE`", file.display())]
     NotABackup { file: PathBuf },
+    #[error("the backup {} is encrypted: name a file with its age key by --identity", file.display())]
+    Encrypted { file: PathBuf },
     #[error("the backup {} has format {found}; this program reads format {FORMAT}: use the version that wrote it, or a newer one", file.display())]
     UnknownFormat { file: PathBuf, found: u32 },
     #[error("the backup {} is incomplete: it ends after {bytes} bytes without its closing mark. Use another copy, or an older backup", file.display())]
@@ -123,6 +126,9 @@ fn verify_header(file: &mut File, path: &Path, bytes: u64) -> Result<u32, Backup
     file.take(MAGIC.len() as u64 + 8)
         .read_to_end(&mut header)
         .map_err(FileError::of("read", path))?;
+    if header.starts_with(AGE_MAGIC) {
+        return Err(BackupError::Encrypted { file: path.into() });
+    }
     let magic_len = header.len().min(MAGIC.len());
     if magic_len == 0 || header[..magic_len] != MAGIC[..magic_len] {
         return Err(BackupError::NotABackup { file: path.into() });

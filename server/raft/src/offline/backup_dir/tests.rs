@@ -10,6 +10,7 @@ fn directory(dir: &Path, retain_count: usize) -> BackupDirectory {
         retain_count,
         data_dir: "/proc".into(),
         reserve_bytes: None,
+        recipients: None,
     }
 }
 
@@ -120,4 +121,33 @@ fn a_full_volume_frees_old_backups_but_never_the_newest_intact_one() {
     assert!(error.is_out_of_space(), "{error}");
     assert_eq!(own_indexes(&directory), [6]);
     assert!(disk.path().join(foreign).exists());
+}
+
+#[test]
+fn encrypted_backups_share_the_retention_and_another_group_s_are_spared() {
+    let dir = tempfile::tempdir().unwrap();
+    let key = age::pq::Identity::generate().to_public().to_string();
+    let encrypting = BackupDirectory {
+        recipients: Some(BackupRecipients::new(vec![key]).unwrap()),
+        ..directory(dir.path(), 2)
+    };
+    let foreign = BackupMeta {
+        group_id: Uuid::from_u128(77),
+        ..meta(1)
+    };
+    let foreign = encrypting.store(&source(1), &foreign).unwrap().file_name;
+    directory(dir.path(), 2)
+        .store(&source(1), &meta(2))
+        .unwrap();
+    let stored = [3, 4, 5].map(|index| {
+        encrypting
+            .store(&source(1), &meta(index))
+            .unwrap()
+            .file_name
+    });
+    let mut names = encrypting.file_names().unwrap();
+    names.sort();
+    assert_eq!(names, [foreign, stored[1].clone(), stored[2].clone()]);
+    let error = verify_backup(&dir.path().join(&stored[2])).unwrap_err();
+    assert!(error.to_string().contains("is encrypted"), "{error}");
 }
