@@ -193,12 +193,29 @@ async fn a_restored_backup_is_the_cluster_again_and_nodes_obey_it() -> Result<()
     assert_no_records_lost(&cluster, dir.path(), &file).await?;
     assert_has_event(&cluster, "group_restored", &old_group).await?;
     cluster.wait_until_all_serve(2, TIMEOUT).await?;
+    the_restore_awaits_review(&cluster).await?;
     publish(&mut cluster, 3).await?;
     publish(&mut cluster, 4).await?;
     let status = cluster.api.get("/v1/status").await?;
     assert_eq!(status["epoch"], 2);
     a_reused_epoch_raises_an_alarm(&mut cluster, dir.path(), &file).await?;
     an_old_member_joins_empty(&mut cluster, 1, &old_group).await
+}
+
+async fn the_restore_awaits_review(cluster: &ScenarioCluster) -> Result<()> {
+    let status = cluster.api.get("/v1/status").await?;
+    let alarms = status["alarms"].to_string();
+    ensure!(
+        ["restore-unreviewed", "watcher", "from v3"]
+            .iter()
+            .all(|part| alarms.contains(part)),
+        "{alarms}"
+    );
+    let confirm = HttpRequest::json("POST", "/v1/restore-review/confirm", &json!({}));
+    cluster.api.write(confirm, TIMEOUT).await?.ok()?;
+    let review = cluster.api.get("/v1/restore-review").await?;
+    ensure!(review["restored_at"].is_null(), "{review}");
+    Ok(())
 }
 
 /// Saves a backup, verifies it, and checks that it is not overwritten without `--force`.

@@ -20,6 +20,7 @@ mod access;
 mod addresses;
 mod api;
 mod api_keys;
+mod audit_collector;
 mod backup;
 mod bad_input;
 mod budget;

@@ -20,17 +20,32 @@ const PLANTED: &str = "planted";
 /// Is in every secret.
 const SECRET: &str = "s3cret";
 /// Each role and grant, with its permissions.
-const RIGHTS: [(&str, &str, &str); 5] = [
-    ("role", "viewer", "read"),
-    ("grant", "check", "read check"),
-    ("grant", "publish", "read check publish"),
-    ("role", "operator", "read check publish inspect operate"),
+const RIGHTS: [(&str, &str); 7] = [
+    ("viewer", "read"),
+    ("check", "read check"),
+    ("publish", "read check publish"),
+    ("review", "read review"),
+    ("audit", "read audit"),
     (
-        "role",
+        "operator",
+        "read check publish respond review audit inspect operate",
+    ),
+    (
         "admin",
-        "read check publish inspect operate administer",
+        "read check publish respond review audit inspect operate administer",
     ),
 ];
+const TEAM: &str = "orders";
+
+/// The request for a token, in the released form if that has the kind.
+fn rights(kind: &str, fleets: &[&str]) -> Value {
+    let field = match kind {
+        "viewer" | "operator" | "admin" => "role",
+        "check" | "publish" => "grant",
+        _ => return json!({"grants": [{"kind": kind, "fleets": fleets}]}),
+    };
+    json!({field: kind, "fleets": fleets, "isolated": !fleets.is_empty()})
+}
 
 struct Operation {
     method: &'static str,
@@ -68,7 +83,8 @@ impl Installation {
         pool.publish_document(&group, &document(SECRET)).await?;
         let url = format!("http://127.0.0.1:9/{SECRET}");
         let installation = json!({
-            "fleets": {OWN_FLEET: {}, OTHER_FLEET: {"checks": {PLANTED: {"webhook": url, "authorization": SECRET}}, "objectives": {PLANTED: {"target": 99}}}},
+            "fleets": {OWN_FLEET: {}, OTHER_FLEET: {"checks": {PLANTED: {"webhook": url, "authorization": SECRET}}, "objectives": {PLANTED: {"target": 99}},
+                "teams": {TEAM: {"prefixes": ["/orders"], "hosts": ["orders"]}}}},
             "destinations": {PLANTED: {"format": "slack", "url": url, "fleets": [OTHER_FLEET]}},
             "sign_in_providers": {PLANTED: {
                 "issuer": "http://127.0.0.1:9", "client_id": "a", "client_secret": SECRET, "dashboard_urls": ["http://127.0.0.1:9"],
@@ -140,6 +156,7 @@ impl Installation {
                 },
             )
             .replace("{name}", PLANTED)
+            .replace("{team}", TEAM)
             .replace("{manager}", "manager-1")
             .replace("{action}", "abort")
             .replace("{number}", "1")
@@ -266,11 +283,9 @@ async fn every_operation_admits_exactly_the_tokens_that_its_description_names() 
     let installation = Installation::start().await?;
     let group = &installation.group;
     let mut callers = Vec::new();
-    for (kind, name, permissions) in RIGHTS {
-        let unbound = group.create_token(json!({kind: name})).await?;
-        let isolated = group
-            .create_token(json!({kind: name, "fleets": [OWN_FLEET], "isolated": true}))
-            .await?;
+    for (name, permissions) in RIGHTS {
+        let unbound = group.create_token(rights(name, &[])).await?;
+        let isolated = group.create_token(rights(name, &[OWN_FLEET])).await?;
         callers.push((name, permissions, unbound, isolated));
     }
     let before = group.get(0, "/v1/audit?limit=1").await?;
@@ -344,14 +359,12 @@ async fn no_read_reveals_another_fleet_to_an_isolated_token_or_a_secret_to_a_gra
     cli_stdout(group, &["token", "isolate-all", "true"])?;
     let found = installation.revealing(&bound, &foreign).await?;
     ensure!(found.is_empty(), "after the setting: {found:?}");
-    for (kind, name, permissions) in RIGHTS {
-        let isolated = group
-            .create_token(json!({kind: name, "fleets": [OWN_FLEET], "isolated": true}))
-            .await?;
+    for (name, permissions) in RIGHTS {
+        let isolated = group.create_token(rights(name, &[OWN_FLEET])).await?;
         let found = installation.revealing(&isolated, &foreign).await?;
         ensure!(found.is_empty(), "{name} sees another fleet in {found:?}");
         if !permissions.contains("inspect") {
-            let unbound = group.create_token(json!({kind: name})).await?;
+            let unbound = group.create_token(rights(name, &[])).await?;
             let found = installation.revealing(&unbound, &[SECRET]).await?;
             ensure!(found.is_empty(), "{name} sees a secret in {found:?}");
             let diff = HttpRequest::json(
@@ -366,6 +379,60 @@ async fn no_read_reveals_another_fleet_to_an_isolated_token_or_a_secret_to_a_gra
                 diff.excerpt()
             );
         }
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn several_grants_allow_what_each_does_and_lend_each_other_nothing() -> Result<()> {
+    let installation = Installation::start().await?;
+    let group = &installation.group;
+    let grants = [
+        json!({"kind": "viewer"}),
+        json!({"kind": "admin", "fleets": [OWN_FLEET]}),
+        json!({"kind": "member", "team": TEAM, "fleets": [OTHER_FLEET]}),
+        json!({"kind": "review", "fleets": [OTHER_FLEET]}),
+        json!({"kind": "audit"}),
+        json!({"kind": "check"}),
+    ];
+    let admitted = async |token: &str| {
+        let mut calls = BTreeSet::new();
+        for operation in &installation.operations {
+            for fleet in [OWN_FLEET, OTHER_FLEET] {
+                if installation
+                    .call(token, operation, Some(fleet))
+                    .await?
+                    .status
+                    != 403
+                {
+                    calls.insert(format!(
+                        "{} {} in {fleet}",
+                        operation.method, operation.path
+                    ));
+                }
+            }
+        }
+        anyhow::Ok(calls)
+    };
+    let mut alone = Vec::new();
+    for grant in &grants {
+        alone.push(admitted(&group.create_token(json!({"grants": [grant]})).await?).await?);
+    }
+    for chosen in [
+        &[0, 1][..],
+        &[1, 2],
+        &[2, 5],
+        &[1, 3, 4],
+        &[0, 1, 2, 3, 4, 5],
+    ] {
+        let combined = Vec::from_iter(chosen.iter().map(|index| &grants[*index]));
+        let token = group.create_token(json!({"grants": combined})).await?;
+        let expected = BTreeSet::from_iter(chosen.iter().flat_map(|index| alone[*index].clone()));
+        let actual = admitted(&token).await?;
+        let differing = Vec::from_iter(actual.symmetric_difference(&expected));
+        ensure!(differing.is_empty(), "{combined:?}: {differing:?}");
+        let found = installation.revealing(&token, &[SECRET]).await?;
+        ensure!(found.is_empty(), "{combined:?} sees a secret in {found:?}");
     }
     Ok(())
 }

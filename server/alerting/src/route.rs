@@ -185,9 +185,11 @@ pub fn pending_notifications(
         let repeats_silenced = |sum: &Incident| {
             let time_ms = sum.recovered_ms().unwrap_or(now);
             let period = time_ms.saturating_sub(SILENCE_GRACE_MS)..time_ms + 1;
+            let team = state.team_of_incident(sum.id);
             let mut summed = endpoints
                 .iter()
                 .filter(|member| member.overlaps(&period))
+                .filter(|member| team.is_none() || state.team_of_incident(member.id) == team)
                 .peekable();
             summed.peek().is_some() && summed.all(|member| is_muted(member))
         };
@@ -204,6 +206,7 @@ pub fn pending_notifications(
         });
         for member in singles.collect::<Vec<_>>() {
             pending.extend(next_notification(
+                state,
                 &member,
                 IncidentGroup::single(member.clone()),
                 name,
@@ -216,7 +219,7 @@ pub fn pending_notifications(
                 && now.abs_diff(carrier.opened_ms) < GROUP_WAIT_MS
         };
         if let Some(carrier) = carrier.filter(|carrier| !is_settling(carrier)) {
-            let notification = next_notification(carrier, group, name, is_routed, is_wanted);
+            let notification = next_notification(state, carrier, group, name, is_routed, is_wanted);
             pending.extend(notification.map(|notification| PendingNotification {
                 is_grouped: true,
                 ..notification
@@ -238,9 +241,33 @@ fn sums_endpoints(incident: &Incident) -> bool {
     )
 }
 
+/// The members that acknowledge a group's notification. A team speaks only for itself, so the
+/// notification goes on until every owner in it has responded, or an operator has.
+fn acknowledged_members(state: &ClusterState, mut group: IncidentGroup) -> Option<IncidentGroup> {
+    group.members.retain(|member| member.is_open());
+    let (acknowledged, others): (Vec<_>, Vec<_>) = group
+        .members
+        .into_iter()
+        .partition(|member| member.acknowledgement.is_some());
+    let is_covered = |other: &Arc<Incident>| {
+        let owner = state.team_of_incident(other.id);
+        (owner.is_none() && sums_endpoints(other))
+            || acknowledged.iter().any(|member| {
+                !state.is_acknowledged_by_team(member.id)
+                    || state.team_of_incident(member.id) == owner
+            })
+    };
+    if acknowledged.is_empty() || !others.iter().all(is_covered) {
+        return None;
+    }
+    group.members = acknowledged;
+    Some(group)
+}
+
 /// A destination that knows of a problem always learns of its end, whatever the silences and filters
 /// are by then. Only the incidents that pass its filters keep a group open for it, or acknowledge it.
 fn next_notification(
+    state: &ClusterState,
     carrier: &Arc<Incident>,
     all: IncidentGroup,
     name: &str,
@@ -285,13 +312,7 @@ fn next_notification(
                 None if !known.lead().is_open() => (NotificationEvent::Resolved, known),
                 None if *is_acknowledged => return None,
                 None => {
-                    let mut acknowledged = known;
-                    acknowledged
-                        .members
-                        .retain(|member| member.is_open() && member.acknowledgement.is_some());
-                    if acknowledged.members.is_empty() {
-                        return None;
-                    }
+                    let acknowledged = acknowledged_members(state, known)?;
                     (NotificationEvent::Acknowledged, acknowledged)
                 }
             }

@@ -31,6 +31,12 @@ pub struct AuditRecord {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub trail: Option<String>,
+    /// The teams that it concerns. Not part of the hash.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub teams: Vec<String>,
+    /// The changes that went into service in `fleet` at this time. Not part of the hash.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub served_changes: Vec<ServedChange>,
 }
 
 /// Who did it, and from where.
@@ -74,4 +80,40 @@ pub struct AuditVerification {
     pub verified_at: String,
     /// Where and how the chain breaks.
     pub problem: Option<String>,
+}
+
+/// A change that its fleet has begun to serve.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct ServedChange {
+    pub id: String,
+    /// Null if the platform owns it.
+    pub team: Option<String>,
+    pub version: Option<u64>,
+    pub commit: Option<String>,
+}
+
+/// The audit records after a collector's position, oldest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct AuditFeed {
+    /// The places where records are missing before `records`.
+    pub gaps: Vec<AuditGap>,
+    pub records: Vec<AuditRecord>,
+    /// Store it with the records, and pass it to any manager for the next ones.
+    pub position: String,
+    /// Whether the next request would return more at once.
+    pub has_more: bool,
+}
+
+/// Records that a collector will never get.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct AuditGap {
+    /// `pruned` if a full trail has dropped them, or `restored` if the group was restored or recovered.
+    pub gap: String,
+    /// The trail that has dropped them.
+    pub trail: Option<String>,
+    /// Their number, if it is known.
+    pub missed: Option<u64>,
 }

@@ -23,6 +23,9 @@ pub struct Installation {
     pub destinations: BTreeMap<String, DestinationRequest>,
     pub sign_in_providers: BTreeMap<String, SignInProviderRequest>,
     pub sign_in_rules: BTreeMap<String, SignInRuleRequest>,
+    /// Whether the rights of several rules add up. If it is left out, the setting stays, also with `prune`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub combine_sign_in_rules: Option<bool>,
 }
 
 /// A fleet with its policy.

@@ -31,6 +31,8 @@ mod objective;
 mod policy;
 mod problem;
 mod request_sample;
+mod restore;
+mod rights;
 mod rollout;
 mod secret;
 mod session;
@@ -50,7 +52,9 @@ pub use access::{
     ApiKeyStatus, ImportedApiKey, LimitedClient, LimitedClientReport, NewApiKey, NewRevocation,
     Revocation, RevocationList, RevocationRequest,
 };
-pub use audit::{AuditActor, AuditList, AuditRecord, AuditVerification};
+pub use audit::{
+    AuditActor, AuditFeed, AuditGap, AuditList, AuditRecord, AuditVerification, ServedChange,
+};
 pub use budget::{Budget, BudgetConfirmation, BudgetPlan, BudgetResource};
 pub use bundle_files::{FileCheck, FileCheckRequest};
 pub use change::{
@@ -111,12 +115,15 @@ pub use request_sample::{
     BackendCall, BackendFailure, BackendFailureReport, GatewayRejection, RejectedRequests,
     RequestSample, RequestSearchResult, SkippedNode,
 };
+pub use restore::{RestoreReview, RestoredCredential, RevertedNode};
+pub use rights::{HeldPermission, Permission, ScopedGrant};
 pub use rollout::{NodeRollout, NodeRolloutState, Rollout, RolloutState};
 pub use secret::{ManagerSecrets, Secret, SecretInUse, SecretStatus};
 pub use session::{Grant, LoginRequest, Role, Session};
 pub use sign_in::{
-    LoginConfirmation, SignInOptions, SignInProvider, SignInProviderList, SignInProviderRequest,
-    SignInRule, SignInRuleList, SignInRuleRequest, TokenExchangeRequest,
+    LoginConfirmation, OutrankedRule, PersonGain, RuleCombination, RuleCombinationRequest,
+    SignInOptions, SignInProvider, SignInProviderList, SignInProviderRequest, SignInRule,
+    SignInRuleList, SignInRuleRequest, TokenExchangeRequest,
 };
 pub use silence::{NewSilence, Silence, SilenceList};
 pub use staged::{
@@ -134,5 +141,5 @@ pub use team::{
 };
 pub use template::{Rendered, Template};
 pub use timeline::{Timeline, TimelineEntry};
-pub use token::{AccessSettings, Token, TokenList};
+pub use token::{AccessSettings, SignOut, SignOutRequest, Token, TokenList};
 pub use trial::{TrialHeader, TrialRequest, TrialResult};

@@ -55,10 +55,16 @@ pub struct Session {
     /// The issuer and the subject of the account that has signed in, separated by a space.
     #[serde(default)]
     pub account: Option<String>,
-    /// The sign-in rules that have admitted it.
+    /// The sign-in rules that its claims have matched.
     #[serde(default)]
     pub sign_in_rules: Vec<String>,
     /// If not empty, the token publishes only these teams' endpoints.
     #[serde(default)]
     pub teams: Vec<String>,
+    /// All of the caller's grants. `role`, `grant`, `fleets` and `teams` describe only the highest.
+    #[serde(default)]
+    pub grants: Vec<crate::ScopedGrant>,
+    /// The permissions that follow from the grants.
+    #[serde(default)]
+    pub permissions: Vec<crate::HeldPermission>,
 }

@@ -40,6 +40,9 @@ pub struct SignInProviderRequest {
     /// CA certificates (PEM) to trust instead of the system's.
     #[serde(default)]
     pub ca_pem: Option<String>,
+    /// Further claims that say whose a workload is, of which a rule must name one. Needs feature level 14.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub owner_claims: Vec<String>,
 }
 
 /// An OpenID Connect issuer, without its secret.
@@ -56,6 +59,8 @@ pub struct SignInProvider {
     pub name_claim: Option<String>,
     pub keys: Option<String>,
     pub ca_pem: Option<String>,
+    #[serde(default)]
+    pub owner_claims: Vec<String>,
 }
 
 /// The sign-in providers, sorted by name.
@@ -82,6 +87,10 @@ pub struct SignInRuleRequest {
     /// Replaces `role`.
     #[serde(default)]
     pub grant: Option<Grant>,
+    /// Replaces `role` and `grant`: any of `viewer`, `check`, `publish`, `member`, `review`, `audit`,
+    /// `operator` and `admin`. Needs feature level 14.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub grants: Vec<String>,
     /// The only team for which the token acts. Takes no `role`; `grant` defaults to `publish`.
     #[serde(default)]
     pub team: Option<String>,
@@ -121,6 +130,9 @@ pub struct SignInRule {
     pub claims: BTreeMap<String, Vec<String>>,
     pub role: Role,
     pub grant: Option<Grant>,
+    /// All that it gives. `role` and `grant` describe only the highest.
+    #[serde(default)]
+    pub grants: Vec<String>,
     pub team: Option<String>,
     pub fleets: Vec<String>,
     pub ttl_s: Option<u64>,
@@ -175,4 +187,41 @@ impl LoginConfirmation {
         let second: String = sha256[4..8].iter().map(letter).collect();
         format!("{first}-{second}")
     }
+}
+
+/// Whether somebody whom several rules admit gets the rights of all, or only the highest role.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct RuleCombinationRequest {
+    pub combined: bool,
+}
+
+/// Whether the rights of sign-in rules add up, and who gains from that.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct RuleCombination {
+    pub combined: bool,
+    /// The rules whose rights somebody lacks unless they add up.
+    pub rules: Vec<OutrankedRule>,
+    /// Those who are signed in, and would get more at their next sign-in if rights add up.
+    pub people: Vec<PersonGain>,
+}
+
+/// A rule that does not count for those who also match a higher one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct OutrankedRule {
+    pub name: String,
+    pub grant: crate::ScopedGrant,
+    /// Up to 20 of the higher rules that do not include its rights.
+    pub outranked_by: Vec<String>,
+}
+
+/// The grants that a person or a workload lacks, although a matching rule gives them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct PersonGain {
+    pub name: String,
+    pub gains: Vec<crate::ScopedGrant>,
 }

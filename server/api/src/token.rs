@@ -29,6 +29,9 @@ pub struct Token {
     /// If not empty, the token publishes only these teams' endpoints.
     #[serde(default)]
     pub teams: Vec<String>,
+    /// All of its grants. `role`, `grant`, `fleets` and `teams` describe only the highest.
+    #[serde(default)]
+    pub grants: Vec<crate::ScopedGrant>,
     /// Unknown for a token from before feature level 13.
     #[serde(default)]
     pub created_at: Option<String>,
@@ -63,4 +66,31 @@ pub struct TokenList {
 pub struct AccessSettings {
     /// Whether every token that is bound to fleets is isolated, however it was created.
     pub isolate_fleet_tokens: bool,
+}
+
+/// The person whose sessions are to end.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct SignOutRequest {
+    /// The person's name in the audit trail, the account's subject, or the id of the person's token.
+    pub person: String,
+    /// Whether to revoke the person's API and join tokens too.
+    #[serde(default)]
+    pub revoke_tokens: bool,
+}
+
+/// The result of signing a person out.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct SignOut {
+    /// The issuer and the subject of the person's account, separated by a space.
+    pub account: Option<String>,
+    pub ended_sessions: u32,
+    /// The person's own token, and those made by the person or with one of them.
+    pub tokens: Vec<Token>,
+    /// The ids of the usable join tokens that were made under the person's name.
+    pub join_tokens: Vec<String>,
+    /// Whether `tokens` and `join_tokens` are revoked now.
+    pub revoked: bool,
 }

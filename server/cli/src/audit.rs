@@ -1,5 +1,7 @@
 //! `audit …`: lists, exports and verifies the audit trail.
 
+mod collect;
+
 use std::path::PathBuf;
 
 use anyhow::bail;
@@ -92,6 +94,8 @@ pub enum AuditCommand {
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
     },
+    /// Append the new records of all trails to a file, resuming at a stored position; reports gaps as lines with `gap`
+    Collect(collect::CollectArgs),
     /// Verify the hash chain; exits with 1 if it is broken
     Verify,
 }
@@ -133,6 +137,7 @@ impl AuditCommand {
                 }
                 write_to(file.as_deref(), text.as_bytes())
             }
+            Self::Collect(collect) => collect.run(client, output).await,
             Self::Verify => {
                 let response: api::AuditVerification = client.get("/v1/audit/verify").await?;
                 output.print(&response, format_verification)?;

@@ -102,7 +102,7 @@ impl ApiClient {
     pub fn new(options: &ClientOptions) -> anyhow::Result<Self> {
         let target = ConnectionSettings::load(options)?;
         let mut client = Self::with_credentials(&target, Credentials::None)?;
-        client.credentials = Arc::new(Credentials::load(target.token)?);
+        client.credentials = Credentials::shared(target.token)?;
         Ok(client)
     }
 

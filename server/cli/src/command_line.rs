@@ -5,7 +5,12 @@ use std::{ffi::OsString, path::PathBuf};
 use clap::{ArgMatches, Command, FromArgMatches, error::ErrorKind};
 use krakend_settings::manual::{self, Shell};
 
-use crate::{ClientOptions, default_fleet, help, output::print_line, profile::ConnectionSettings};
+use crate::{
+    ClientOptions, default_fleet, help,
+    output::print_line,
+    profile::ConnectionSettings,
+    token_defaults::{self, TokenDefaults},
+};
 
 /// Each noun with its default subcommand. `managers` and `nodes` handle the default themselves, because they take flags.
 const DEFAULT_SUBCOMMANDS: [(&str, &str); 9] = [
@@ -75,12 +80,47 @@ pub fn parse(
     )
 }
 
-/// An invalid profile is reported when the command connects, so that offline commands still work.
-fn configured_fleet(matches: &ArgMatches) -> Option<String> {
+/// Like [`parse`], with the fleet and the team that the caller's token implies. This may contact a manager.
+pub fn parse_for_caller(
+    program: Command,
+    line: impl IntoIterator<Item = OsString>,
+) -> Result<ArgMatches, clap::Error> {
+    let mut line = Vec::from_iter(line);
+    let mut matches = parse(program.clone(), line.clone())?;
+    let defaults =
+        client_options(&matches).and_then(|options| token_defaults::look_up(&matches, &options));
+    let TokenDefaults { fleet, team } = defaults.unwrap_or_default();
+    let end = line
+        .iter()
+        .position(|word| word == "--")
+        .unwrap_or(line.len());
+    if let Some(fleet) = fleet {
+        default_fleet::configure(fleet);
+        matches = parse(program.clone(), line.clone())?;
+    }
+    let Some(team) = team else {
+        return Ok(matches);
+    };
+    line.insert(end, format!("--team={team}").into());
+    // Other flags may rule a team out, as in a diff of two versions.
+    Ok(parse(program, line).unwrap_or(matches))
+}
+
+fn client_options(matches: &ArgMatches) -> Option<ClientOptions> {
     matches.subcommand_name()?;
     let mut options = ClientOptions::from_arg_matches(matches).ok()?;
     options.complete(matches);
-    ConnectionSettings::load_named(&options).ok()?.fleet
+    Some(options)
+}
+
+/// An invalid profile is reported when the command connects, so that offline commands still work.
+fn configured_fleet(matches: &ArgMatches) -> Option<String> {
+    if let Some(fleet) = default_fleet::configured() {
+        return Some(fleet.into());
+    }
+    ConnectionSettings::load_named(&client_options(matches)?)
+        .ok()?
+        .fleet
 }
 
 fn parse_line(mut program: Command, line: &[OsString]) -> Result<ArgMatches, clap::Error> {

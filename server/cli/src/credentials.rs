@@ -2,6 +2,7 @@
 
 use std::{
     path::PathBuf,
+    sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
 
@@ -106,6 +107,20 @@ pub enum Credentials {
 }
 
 impl Credentials {
+    /// Loads each source once in a process: a pipe can be read only once, and a pipeline should not
+    /// sign in twice for one command.
+    pub fn shared(source: Option<TokenSource>) -> anyhow::Result<Arc<Self>> {
+        static LOADED: OnceLock<(Option<TokenSource>, Arc<Credentials>)> = OnceLock::new();
+        if let Some((loaded_source, loaded)) = LOADED.get()
+            && *loaded_source == source
+        {
+            return Ok(loaded.clone());
+        }
+        let credentials = Arc::new(Self::load(source.clone())?);
+        LOADED.get_or_init(|| (source, credentials.clone()));
+        Ok(credentials)
+    }
+
     pub fn load(source: Option<TokenSource>) -> anyhow::Result<Self> {
         let path = match source {
             Some(TokenSource::Text(token) | TokenSource::Login(token)) => {

@@ -1,4 +1,5 @@
-//! The fleet that a command uses without `--fleet`: that of `KRAKEND_CM_FLEET` or of the profile.
+//! The fleet that a command uses without `--fleet`: that of `KRAKEND_CM_FLEET`, of the profile, or
+//! the only one that the token sees.
 //!
 //! Only a `--fleet` that defaults to `default` follows it. As an optional filter, or as a token's
 //! binding, the flag's absence means all fleets, and that must not depend on the environment.
@@ -35,7 +36,7 @@ pub fn with_help(program: Command) -> Command {
     change_flags(program, &|flag| {
         let help = flag.get_help().cloned().unwrap_or_default();
         flag.hide_default_value(true).help(format!(
-            "{help} [default: KRAKEND_CM_FLEET, the profile's `fleet`, or `{BUILT_IN}`]"
+            "{help} [default: KRAKEND_CM_FLEET, the profile's `fleet`, the token's only fleet, or `{BUILT_IN}`]"
         ))
     })
 }

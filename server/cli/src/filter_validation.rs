@@ -8,12 +8,13 @@ use serde_json::Value;
 use super::{api_path::percent_encode, client::ApiClient, fleet_lookup, hint::hint};
 
 /// The actions of the audit trail, as the group's state machine names them.
-const AUDIT_ACTIONS: [&str; 59] = [
+const AUDIT_ACTIONS: [&str; 63] = [
     "abort-rollout",
     "approve-rollout",
     "change-gateway",
     "confirm-budget",
     "confirm-clock",
+    "confirm-restore",
     "create-fleet",
     "create-join-token",
     "create-token",
@@ -55,14 +56,17 @@ const AUDIT_ACTIONS: [&str; 59] = [
     "revoke-token",
     "rollback",
     "rotate-secret",
+    "serve",
     "set-access-settings",
     "set-check",
     "set-declarations",
     "set-enforcement",
     "set-policy",
+    "set-rule-combination",
     "set-sign-in-provider",
     "set-sign-in-rule",
     "sign-in",
+    "sign-out-person",
     "transfer-leadership",
     "undrain-node",
     "unfreeze-fleet",

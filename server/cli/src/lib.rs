@@ -53,6 +53,7 @@ mod prompt;
 mod requests;
 mod resource_update;
 mod response_error;
+mod restore_review;
 mod rollout;
 mod secret;
 mod silences;
@@ -67,6 +68,7 @@ mod teams;
 mod test_support;
 mod time_range;
 mod timeline;
+mod token_defaults;
 mod tokens;
 mod watch;
 

@@ -127,19 +127,10 @@ pub async fn whoami(client: &ApiClient, output: OutputFormat) -> anyhow::Result<
 
 fn format_session(session: &api::Session) -> String {
     let mut rows = vec![("Name", session.name.clone())];
-    rows.push(match session.grant {
-        Some(grant) => ("Grant", variant_name(grant)),
-        None => ("Role", variant_name(session.role)),
-    });
-    if !session.teams.is_empty() {
-        rows.push(("Teams", session.teams.join(", ")));
+    match api::ScopedGrant::beyond_one_role(&session.grants) {
+        Some(grants) => rows.extend(grants.into_iter().map(|grant| ("Grant", grant))),
+        None => rows.extend(role_rows(session)),
     }
-    let fleets = session.fleets.join(", ");
-    rows.push(match (session.fleets.is_empty(), session.isolated) {
-        (true, _) => ("Fleets", "all".into()),
-        (false, true) => ("Fleets", fleets),
-        (false, false) => ("Fleets", format!("changes {fleets}, and reads all")),
-    });
     rows.extend(session.account.clone().map(|account| ("Account", account)));
     if !session.sign_in_rules.is_empty() {
         rows.push(("Rules", session.sign_in_rules.join(", ")));
@@ -149,4 +140,21 @@ fn format_session(session: &api::Session) -> String {
         session.expires_at.clone().unwrap_or_else(|| "never".into()),
     ));
     format_labelled(rows)
+}
+
+fn role_rows(session: &api::Session) -> Vec<(&'static str, String)> {
+    let mut rows = vec![match session.grant {
+        Some(grant) => ("Grant", variant_name(grant)),
+        None => ("Role", variant_name(session.role)),
+    }];
+    if !session.teams.is_empty() {
+        rows.push(("Teams", session.teams.join(", ")));
+    }
+    let fleets = session.fleets.join(", ");
+    rows.push(match (session.fleets.is_empty(), session.isolated) {
+        (true, _) => ("Fleets", "all".into()),
+        (false, true) => ("Fleets", fleets),
+        (false, false) => ("Fleets", format!("changes {fleets}, and reads all")),
+    });
+    rows
 }

@@ -1,4 +1,4 @@
-//! `snapshot save`: downloads a backup from a manager, and verifies it.
+//! The backup commands that need a running manager. `snapshot save` downloads a backup, and verifies it.
 
 use std::{
     io::{Seek as _, Write},
@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use crate::{
     client::{ApiClient, ApiRequest},
     output::{OutputFormat, print_line},
+    restore_review,
     stdio::StdioTempFile,
 };
 
@@ -24,7 +25,7 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 const DISCARDED_MESSAGE: &str = "the download was discarded";
 
 #[derive(clap::Subcommand)]
-pub enum SaveCommand {
+pub enum RemoteSnapshotCommand {
     /// Save a backup of the group's entire state to a file (admin only)
     Save {
         /// File to write; `-` writes to standard output
@@ -36,12 +37,20 @@ pub enum SaveCommand {
         #[arg(long)]
         stale: bool,
     },
+    /// List the credentials and versions that a restore has brought back (admin only)
+    Review {
+        /// Confirm the review, which ends the incident restore-unreviewed
+        #[arg(long)]
+        confirm: bool,
+    },
 }
 
-impl SaveCommand {
+impl RemoteSnapshotCommand {
     pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
-        let Self::Save { file, force, stale } = self;
-        save(client, &file, force, stale, output).await
+        match self {
+            Self::Save { file, force, stale } => save(client, &file, force, stale, output).await,
+            Self::Review { confirm } => restore_review::run(client, confirm, output).await,
+        }
     }
 }
 

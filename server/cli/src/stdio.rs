@@ -30,7 +30,7 @@ fn memory_file() -> Option<File> {
 pub struct StdioTempFile(File);
 
 impl StdioTempFile {
-    fn new() -> anyhow::Result<Self> {
+    pub fn new() -> anyhow::Result<Self> {
         let dir = std::env::temp_dir();
         let file = tempfile::tempfile()
             .or_else(|error| memory_file().ok_or(error))

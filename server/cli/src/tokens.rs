@@ -1,5 +1,8 @@
 //! `token …`: manages API tokens, and the join tokens with which nodes and managers join.
 
+mod grants;
+mod people;
+
 use anyhow::bail;
 use clap::Subcommand;
 use krakend_api as api;
@@ -26,11 +29,11 @@ pub enum TokenCommand {
         /// Role of the token: a viewer can read, an operator can also publish and manage nodes, and an admin can do everything
         #[arg(long, default_value = "viewer", value_parser = ["viewer", "operator", "admin"])]
         role: String,
-        /// Narrower than a role, for pipelines: check only checks and compares, without secrets; publish also publishes under the
-        /// fleet's policy. Implies --isolated
-        #[arg(long, value_parser = ["check", "publish"], conflicts_with = "role")]
-        grant: Option<String>,
-        /// Let the token act only for this team; implies --grant publish
+        /// Narrower than a role: check, publish, member (of a team), review or audit. Implies --isolated. Repeat it to add up grants
+        /// and roles, each optionally with its own fleets, for example --grant viewer --grant operator:staging,lab
+        #[arg(long, value_name = "KIND[:FLEETS]", value_parser = grants::parse, conflicts_with = "role")]
+        grant: Vec<api::ScopedGrant>,
+        /// Confine the grants check, publish, member and review to this team [default grant: publish]
         #[arg(long, conflicts_with = "role")]
         team: Option<String>,
         /// How long the token is valid, for example 24h or 30d [default: until revoked]
@@ -77,6 +80,20 @@ pub enum TokenCommand {
         #[arg(value_name = "BOOL", value_parser = clap::builder::BoolishValueParser::new())]
         enabled: Option<bool>,
     },
+    /// Show or set whether the rights of several sign-in rules add up, and who gains from that
+    CombineRules {
+        /// true or false [default: show the setting]
+        #[arg(value_name = "BOOL", value_parser = clap::builder::BoolishValueParser::new())]
+        enabled: Option<bool>,
+    },
+    /// End a person's sessions, and list the tokens that the person has made
+    SignOut {
+        /// The person's name in `token list --signed-in` or the audit trail, the account's subject, or a token's name or id
+        person: String,
+        /// Also revoke those tokens
+        #[arg(long)]
+        revoke_tokens: bool,
+    },
     /// Revoke an API or join token
     Revoke {
         /// Id from `token list` or `token list-join`, or an API token's unique name
@@ -114,14 +131,7 @@ impl TokenCommand {
                     "requests_per_s": requests_per_s, "concurrent": concurrent,
                 });
                 // Released managers reject these fields, so they are sent only if they are needed.
-                if let Some(grant) = grant {
-                    body["role"] = Value::Null;
-                    body["grant"] = grant.into();
-                }
-                if let Some(team) = team {
-                    body["role"] = Value::Null;
-                    body["team"] = team.into();
-                }
+                grants::add_to_request(&mut body, grant, team)?;
                 if isolated {
                     body["isolated"] = true.into();
                 }
@@ -139,6 +149,11 @@ impl TokenCommand {
                 output.print(&created, |created| text_or_dash(&created["token"]))
             }
             Self::IsolateAll { enabled } => isolate_all(client, enabled, output).await,
+            Self::CombineRules { enabled } => people::combine_rules(client, enabled, output).await,
+            Self::SignOut {
+                person,
+                revoke_tokens,
+            } => people::sign_out(client, &person, revoke_tokens, output).await,
             Self::CreateJoin { fleet, ttl, uses } => {
                 let body = json!({ "fleet": fleet, "ttl_s": ttl, "max_uses": uses });
                 let created = client
@@ -249,6 +264,24 @@ fn text_or_dash(value: &Value) -> String {
     value.as_str().unwrap_or("-").to_owned()
 }
 
+/// The cells for the rights and the fleets of a token with one role or grant.
+fn format_role(token: &Value) -> [String; 2] {
+    let rights = match token["grant"].as_str() {
+        Some(grant) if token["teams"][0].is_string() => {
+            format!("{grant} for team {}", text_or_dash(&token["teams"][0]))
+        }
+        Some(grant) => format!("{grant} only"),
+        None => text_or_dash(&token["role"]),
+    };
+    let fleets = token["fleets"].as_array().into_iter().flatten();
+    let fleets = match Vec::from_iter(fleets.filter_map(Value::as_str)).join(" ") {
+        names if names.is_empty() => "all fleets".into(),
+        names if token["isolated"] == true => format!("{names} (isolated)"),
+        names => names,
+    };
+    [rights, fleets]
+}
+
 fn api_token_table(list: &Value) -> String {
     let mut table = TextTable::new(&[
         "name",
@@ -262,26 +295,19 @@ fn api_token_table(list: &Value) -> String {
     ]);
     let mut warnings = Vec::new();
     for token in list["tokens"].as_array().into_iter().flatten() {
-        let fleets = token["fleets"].as_array().into_iter().flatten();
-        let fleets: Vec<_> = fleets.filter_map(Value::as_str).collect();
         let name = text_or_dash(&token["name"]);
         if let Some(warning) = token["warning"].as_str() {
             warnings.push(format!("warning: {name} is {warning}").replace(char::is_control, " "));
         }
+        let grants: Vec<_> = serde_json::from_value(token["grants"].clone()).unwrap_or_default();
+        let [rights, fleets] = match api::ScopedGrant::beyond_one_role(&grants) {
+            Some(grants) => [grants.join("; "), "as granted".into()],
+            None => format_role(token),
+        };
         table.add_row([
             name,
-            match token["grant"].as_str() {
-                Some(grant) if token["teams"][0].is_string() => {
-                    format!("{grant} for team {}", text_or_dash(&token["teams"][0]))
-                }
-                Some(grant) => format!("{grant} only"),
-                None => text_or_dash(&token["role"]),
-            },
-            match fleets.join(" ") {
-                names if names.is_empty() => "all fleets".into(),
-                names if token["isolated"] == true => format!("{names} (isolated)"),
-                names => names,
-            },
+            rights,
+            fleets,
             text_or_dash(&token["expires_at"]),
             text_or_dash(&token["last_used_at"]),
             text_or_dash(&token["created_at"]),

@@ -11,7 +11,7 @@ use krakend_cli::{
     license::{self, InstalledLicenseCommand},
     output::EXIT_USAGE,
     program,
-    snapshot::SaveCommand,
+    snapshot::RemoteSnapshotCommand,
 };
 use krakend_log::console;
 
@@ -42,7 +42,7 @@ enum ClientCommand {
     /// Install or show the licence
     #[command(subcommand)]
     License(LicenseCommand),
-    /// Save a backup
+    /// Save a backup, or review a restore
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
     #[command(flatten)]
@@ -67,7 +67,7 @@ enum LicenseCommand {
 #[derive(Subcommand)]
 enum SnapshotCommand {
     #[command(flatten)]
-    Save(SaveCommand),
+    Remote(RemoteSnapshotCommand),
     #[command(hide = true, alias = "inspect")]
     Restore(ManagerOnly),
 }
@@ -80,7 +80,7 @@ struct ManagerOnly {
 }
 
 fn parse() -> Result<Arguments, clap::Error> {
-    let matches = command_line::parse(Arguments::command(), std::env::args_os())?;
+    let matches = command_line::parse_for_caller(Arguments::command(), std::env::args_os())?;
     let mut arguments = Arguments::from_arg_matches(&matches)?;
     arguments.client.complete(&matches);
     Ok(arguments)
@@ -97,7 +97,9 @@ async fn run(command: ClientCommand, options: &ClientOptions) -> anyhow::Result<
         ClientCommand::License(LicenseCommand::Verify { file }) => {
             license::verify(&client()?, &file, output).await
         }
-        ClientCommand::Snapshot(SnapshotCommand::Save(save)) => save.run(&client()?, output).await,
+        ClientCommand::Snapshot(SnapshotCommand::Remote(command)) => {
+            command.run(&client()?, output).await
+        }
         ClientCommand::Manual(manual) => manual.run(Arguments::command()),
         ClientCommand::Recover(_)
         | ClientCommand::License(LicenseCommand::Issue(_))

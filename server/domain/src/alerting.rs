@@ -217,6 +217,11 @@ impl LabelMatchers {
         })
     }
 
+    /// The value that the label `team` must have.
+    pub fn team(&self) -> Option<&str> {
+        self.0.get("team").map(String::as_str)
+    }
+
     /// The only fleet that can match.
     pub fn fleet(&self) -> Option<FleetName> {
         self.0.get("fleet")?.parse().ok()

@@ -5,7 +5,8 @@ use std::fmt::Write as _;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::{Digest, FleetName, Millis, TokenId, TokenRole};
+use crate::table::{FirstFormat, Format};
+use crate::{ChangeId, Digest, FleetName, Millis, RIGHTS_LEVEL, TokenId, TokenRole};
 
 /// One record of an append-only audit trail.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,6 +26,79 @@ pub struct AuditRecord {
     pub after: Option<String>,
     /// SHA-256 over the previous record's hash and this record's other fields.
     pub hash: Digest,
+    /// The teams that it concerns. Released verifiers know neither this field nor the next, so the
+    /// hash leaves them out.
+    pub teams: Vec<String>,
+    /// The changes that went into service with this log entry.
+    pub served: Vec<ServedChange>,
+}
+
+/// A change at the moment at which its fleet began to serve it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServedChange {
+    pub id: ChangeId,
+    pub team: Option<String>,
+    pub version: Option<u64>,
+    pub commit: Option<String>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct AuditRecordV1 {
+    index: u64,
+    time_ms: Millis,
+    action: String,
+    subject: String,
+    fleet: Option<FleetName>,
+    actor: AuditActor,
+    idempotency_key: Option<String>,
+    before: Option<String>,
+    after: Option<String>,
+    hash: Digest,
+}
+
+impl FirstFormat for AuditRecordV1 {}
+
+impl Format for AuditRecord {
+    const VERSION: u8 = 2;
+    const LEVEL: u32 = RIGHTS_LEVEL;
+    type Previous = AuditRecordV1;
+
+    fn migrate(old: AuditRecordV1) -> Self {
+        Self {
+            index: old.index,
+            time_ms: old.time_ms,
+            action: old.action,
+            subject: old.subject,
+            fleet: old.fleet,
+            actor: old.actor,
+            idempotency_key: old.idempotency_key,
+            before: old.before,
+            after: old.after,
+            hash: old.hash,
+            teams: Vec::new(),
+            served: Vec::new(),
+        }
+    }
+
+    fn downgrade(&self) -> AuditRecordV1 {
+        let new = self.clone();
+        AuditRecordV1 {
+            index: new.index,
+            time_ms: new.time_ms,
+            action: new.action,
+            subject: new.subject,
+            fleet: new.fleet,
+            actor: new.actor,
+            idempotency_key: new.idempotency_key,
+            before: new.before,
+            after: new.after,
+            hash: new.hash,
+        }
+    }
+
+    fn fits_previous(&self) -> bool {
+        self.teams.is_empty() && self.served.is_empty()
+    }
 }
 
 /// The identity and origin of the caller that made an audited write.
@@ -85,6 +159,9 @@ pub struct AuditChainError {
 }
 
 impl AuditRecord {
+    /// The action of an entry that only put changes into service.
+    pub const SERVE_ACTION: &str = "serve";
+
     /// Maximum length of each caller-supplied text, in bytes.
     pub const MAX_TEXT_BYTES: usize = 256;
 

@@ -94,6 +94,11 @@ impl AuditChain {
         self.records.len()
     }
 
+    /// The number of records that have given way to newer ones.
+    pub fn pruned_count(&self) -> u64 {
+        self.anchor.dropped
+    }
+
     /// Hash of the newest record.
     pub fn head(&self) -> Digest {
         let newest = self.records.get_max();

@@ -1,13 +1,18 @@
 //! Token identities, and the sign-in providers and rules under which tokens are issued.
 
+mod formats;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Digest, FleetName, Millis, ResourceKey, SecretText, TeamMemberships, TokenId, TokenRecord,
-    TokenRole, TokenScope,
+    Digest, FleetName, Grant, GrantKind, GrantSet, Millis, RIGHTS_LEVEL, ResourceKey, SecretText,
+    TeamMemberships, TokenId, TokenRecord, TokenRole, TokenScope,
 };
+
+use crate::table::Format;
+pub use formats::{SignInProviderV1, SignInRuleV1};
 
 /// The feature level of token details, sign-in, enforced policies and conditional updates.
 pub const IDENTITY_LEVEL: u32 = 13;
@@ -47,7 +52,12 @@ impl Identity {
 
     /// Whether one person can act as both: they are equal, or one descends from the other.
     pub fn is_same_person(&self, other: &Self) -> bool {
-        self == other || self.descends_from(other) || other.descends_from(self)
+        self.belongs_to(other) || other.belongs_to(self)
+    }
+
+    /// Whether this is `person`, or a token that descends from that person's.
+    pub fn belongs_to(&self, person: &Self) -> bool {
+        self == person || self.descends_from(person)
     }
 
     fn descends_from(&self, other: &Self) -> bool {
@@ -111,6 +121,9 @@ pub struct TokenDetails {
     pub identity: Option<Identity>,
     pub origin: TokenOrigin,
     pub teams: TeamMemberships,
+    /// Empty if the token's role, grant, fleets and teams say it all. Read it through
+    /// [`crate::ClusterState::grants`].
+    pub(crate) grants: GrantSet,
 }
 
 impl TokenDetails {
@@ -127,6 +140,20 @@ pub struct AccessSettings {
     pub isolates_fleet_tokens: bool,
 }
 
+/// Whether somebody whom several rules admit gets the rights of all, or only the highest role.
+/// Append variants at the end: the position is the stored format.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RuleCombination {
+    /// The group has had no rule below [`RIGHTS_LEVEL`], so they add up.
+    #[default]
+    Initial,
+    /// Its rules were written for the highest role, and an upgrade widens nobody's access.
+    Upgraded,
+    Chosen {
+        is_combined: bool,
+    },
+}
+
 /// An OpenID Connect issuer whose tokens the managers accept.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignInProvider {
@@ -139,6 +166,8 @@ pub struct SignInProvider {
     pub keys: Option<String>,
     /// The CA certificates to trust instead of the system's.
     pub ca_pem: Option<String>,
+    /// Further claims that say whose a workload is.
+    pub owner_claims: Vec<String>,
 }
 
 /// The managers' registration at a provider, for the authorization code flow.
@@ -153,19 +182,36 @@ pub struct BrowserClient {
     pub name_claim: Option<String>,
 }
 
-/// Gives a role in some fleets to the identities whose claims match.
+/// Gives rights in some fleets to the identities whose claims match.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignInRule {
     pub provider: String,
     /// Every claim must have one of its values.
     pub claims: BTreeMap<String, Vec<String>>,
-    pub role: TokenRole,
-    pub grant: Option<TokenGrant>,
+    pub kinds: BTreeSet<GrantKind>,
     /// The fleets that the token is isolated to. Empty means all.
     pub fleets: BTreeSet<FleetName>,
     pub ttl_s: Option<u64>,
     /// The only team for which the token acts.
     pub team: Option<String>,
+}
+
+impl SignInRule {
+    pub fn grants(&self) -> impl Iterator<Item = Grant> {
+        self.kinds.iter().map(|kind| Grant {
+            kind: *kind,
+            team: self.team.clone(),
+            fleets: self.fleets.clone(),
+        })
+    }
+
+    /// Its only grant, if feature level 13 can store the rule.
+    pub fn released_grant(&self) -> Option<Grant> {
+        if self.kinds.len() != 1 {
+            return None;
+        }
+        self.grants().find(|grant| grant.kind.is_released())
+    }
 }
 
 /// A token to be stored, with its restrictions.
@@ -176,6 +222,26 @@ pub struct NewToken {
     pub is_isolated: bool,
     pub grant: Option<TokenGrant>,
     pub teams: TeamMemberships,
+}
+
+impl NewToken {
+    /// An isolated token. Its role, fleets and teams are those of the highest of `grants`.
+    pub fn with_grants(record: TokenRecord, limits: TokenScope, grants: &GrantSet) -> Self {
+        let highest = grants.single_role();
+        Self {
+            record: TokenRecord {
+                role: highest.role,
+                ..record
+            },
+            scope: TokenScope {
+                fleets: highest.fleets.into_iter().collect(),
+                ..limits
+            },
+            is_isolated: true,
+            grant: highest.grant,
+            teams: highest.teams,
+        }
+    }
 }
 
 /// A change of tokens or of sign-in. Append variants at the end: the position is the wire format.
@@ -201,11 +267,106 @@ pub enum IdentityCommand {
     /// Adds or replaces a provider, or removes it (`None`).
     SetProvider {
         name: String,
-        provider: Option<SignInProvider>,
+        provider: Option<SignInProviderV1>,
     },
     /// Adds or replaces a rule, or removes it (`None`).
     SetRule {
         name: String,
-        rule: Option<SignInRule>,
+        rule: Option<SignInRuleV1>,
     },
+    /// This and the following variants need [`RIGHTS_LEVEL`].
+    CreateTokenV2 {
+        token: NewToken,
+        grants: GrantSet,
+    },
+    ExchangeTokenV2 {
+        token: NewToken,
+        grants: GrantSet,
+        identity: Identity,
+        admitted_by: Vec<(ResourceKey, Digest)>,
+    },
+    SetProviderV2 {
+        name: String,
+        provider: SignInProvider,
+    },
+    SetRuleV2 {
+        name: String,
+        rule: SignInRule,
+    },
+    CombineRules(bool),
+    /// Ends a person's sessions, and optionally the API and join tokens that the person has made.
+    SignOut {
+        name: String,
+        identity: Identity,
+        revokes_tokens: bool,
+        by: String,
+    },
+    /// An admin has reviewed the credentials that the last restore may have revived.
+    ConfirmRestore,
+}
+
+/// Each constructor returns the variant of the lowest feature level that can hold its arguments.
+impl IdentityCommand {
+    pub fn create_token(token: NewToken, grants: GrantSet) -> Self {
+        if grants.is_single_role() {
+            return Self::CreateToken(token);
+        }
+        Self::CreateTokenV2 { token, grants }
+    }
+
+    pub fn exchange_token(
+        token: NewToken,
+        grants: GrantSet,
+        identity: Identity,
+        admitted_by: Vec<(ResourceKey, Digest)>,
+    ) -> Self {
+        if grants.is_single_role() {
+            return Self::ExchangeToken {
+                token,
+                identity,
+                admitted_by,
+            };
+        }
+        Self::ExchangeTokenV2 {
+            token,
+            grants,
+            identity,
+            admitted_by,
+        }
+    }
+
+    pub fn set_provider(name: &str, provider: Option<SignInProvider>) -> Self {
+        let name = name.into();
+        match provider {
+            Some(provider) if !provider.fits_previous() => Self::SetProviderV2 { name, provider },
+            provider => Self::SetProvider {
+                name,
+                provider: provider.as_ref().map(Format::downgrade),
+            },
+        }
+    }
+
+    pub fn set_rule(name: &str, rule: Option<SignInRule>) -> Self {
+        let name = name.into();
+        match rule {
+            Some(rule) if !rule.fits_previous() => Self::SetRuleV2 { name, rule },
+            rule => Self::SetRule {
+                name,
+                rule: rule.as_ref().map(Format::downgrade),
+            },
+        }
+    }
+
+    pub(crate) fn needs_level(&self) -> u32 {
+        match self {
+            Self::CreateToken(_)
+            | Self::ExchangeToken { .. }
+            | Self::DeriveToken { .. }
+            | Self::RecordTokenUse(_)
+            | Self::SetAccessSettings(_)
+            | Self::SetProvider { .. }
+            | Self::SetRule { .. } => IDENTITY_LEVEL,
+            _ => RIGHTS_LEVEL,
+        }
+    }
 }

@@ -15,6 +15,7 @@ mod clock;
 mod command;
 mod contact_loss;
 mod event;
+mod grant;
 mod idempotency;
 mod identity;
 mod ids;
@@ -33,6 +34,7 @@ mod notification;
 mod outcome;
 mod record;
 mod resource;
+mod restore_review;
 mod rollout;
 mod secret;
 mod series;
@@ -60,7 +62,9 @@ pub use alerting::{
     IncidentDetails, IncidentLabels, LabelMatchers, LabelSilence, MAX_OBJECTIVES_PER_FLEET,
     Objective, RecoveryLevel,
 };
-pub use audit::{AuditActor, AuditAnchor, AuditChainError, AuditChannel, AuditRecord};
+pub use audit::{
+    AuditActor, AuditAnchor, AuditChainError, AuditChannel, AuditRecord, ServedChange,
+};
 pub use audit_chain::{AuditChain, AuditTrail, ObservedRequest};
 pub use backup::{BackupReport, BackupStatus, FailedBackup, SavedBackup};
 pub use budget::{
@@ -82,10 +86,12 @@ pub use command::{
 };
 pub use contact_loss::ContactLossRules;
 pub use event::{ClusterEvent, EventKind};
+pub use grant::{Grant, GrantKind, GrantSet, RIGHTS_LEVEL, SingleRole};
 pub use idempotency::IdempotencyRecord;
 pub use identity::{
     AccessSettings, BrowserClient, IDENTITY_LEVEL, Identity, IdentityCommand, NewToken,
-    SignInProvider, SignInRule, TokenDetails, TokenGrant, TokenOrigin,
+    RuleCombination, SignInProvider, SignInProviderV1, SignInRule, SignInRuleV1, TokenDetails,
+    TokenGrant, TokenOrigin,
 };
 pub use ids::{Digest, DigestError, FleetName, FleetNameError, ManagerId, NodeId, TokenId};
 pub use incident::{
@@ -128,6 +134,7 @@ pub use notification::{
 pub use outcome::{ApplyOutcome, CommandError, CommandOutput};
 pub use record::{RecordDecodeError, RecordKey};
 pub use resource::ResourceKey;
+pub use restore_review::{RestoreReview, RevertedNode};
 pub use rollout::{
     BackendReplacement, BatchMember, BatchSizes, CHECK_HEADERS_LEVEL, CHECK_WARNINGS_LEVEL,
     CanarySelector, ChangeImpact, CheckCredential, CheckKind, CheckOutcome, CheckResult,

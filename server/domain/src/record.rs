@@ -134,6 +134,10 @@ pub enum RecordKey {
     LastFoldedFleet,
     InputUsage(FleetName, crate::CountedEndpoint),
     RequiredDeclarations(FleetName),
+    RuleCombination,
+    RestoreReview,
+    /// Marks an incident that only its own team has acknowledged.
+    TeamAcknowledgement(u64),
 }
 
 /// A persisted record that cannot be read.
@@ -198,6 +202,9 @@ impl RecordKey {
             Self::LicenseNotes => "licence notes",
             Self::InputUsage(..) => "input usage",
             Self::RequiredDeclarations(_) => "required declarations",
+            Self::RuleCombination => "combination of rules",
+            Self::RestoreReview => "review of a restore",
+            Self::TeamAcknowledgement(_) => "team's acknowledgement",
             Self::NodeConditions(_) => "node conditions",
             Self::NodeNote(_) => "node note",
             Self::Keyring => "key ring",

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use crate::record::encode;
+use crate::table::Format;
 use crate::{ClusterState, CommandError, Digest, FleetName};
 
 /// A resource that can be read and replaced as a whole. Append variants at the end: the position is
@@ -31,12 +32,14 @@ pub enum ResourceKey {
     /// A team's publications. Their revision changes when one is added.
     TeamEndpoints(FleetName, String),
     Declarations(FleetName),
+    RuleCombination,
 }
 
 impl fmt::Display for ResourceKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::AccessSettings => f.write_str("access settings"),
+            Self::RuleCombination => f.write_str("combination of sign-in rules"),
             Self::Fleet(fleet) => write!(f, "fleet {fleet}"),
             Self::Policy(fleet) => write!(f, "policy of fleet {fleet}"),
             Self::Judge(fleet) => write!(f, "judge of fleet {fleet}"),
@@ -61,6 +64,7 @@ impl ClusterState {
     /// The digest of what an operator has set for a resource, or `None` if it does not exist. The
     /// digest covers secrets, so it must not be shown as it is.
     pub fn revision(&self, key: &ResourceKey) -> Option<Digest> {
+        let level = self.meta.feature_level;
         let encoded = match key {
             ResourceKey::AccessSettings => encode(&self.access_settings),
             ResourceKey::Fleet(fleet) => {
@@ -85,8 +89,9 @@ impl ClusterState {
             }
             ResourceKey::Objective(fleet, name) => encode(self.objective(fleet, name)?),
             ResourceKey::Silence(id) => encode(self.label_silences.get(id)?),
-            ResourceKey::SignInProvider(name) => encode(self.sign_in_provider(name)?),
-            ResourceKey::SignInRule(name) => encode(self.sign_in_rule(name)?),
+            ResourceKey::SignInProvider(name) => self.sign_in_provider(name)?.encode(level),
+            ResourceKey::SignInRule(name) => self.sign_in_rule(name)?.encode(level),
+            ResourceKey::RuleCombination => encode(&self.rule_combination),
             ResourceKey::Team(fleet, name) => encode(self.team(fleet, name)?),
             ResourceKey::Composition(fleet) => {
                 let teams = Vec::from_iter(self.teams(fleet));

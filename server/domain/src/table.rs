@@ -22,8 +22,14 @@ pub(crate) trait Format: Clone + Serialize + DeserializeOwned {
 
     fn downgrade(&self) -> Self::Previous;
 
+    /// Whether the previous format holds all of this value. It is then written at every level, so
+    /// that raising the level changes neither the record nor its revision.
+    fn fits_previous(&self) -> bool {
+        false
+    }
+
     fn encode(&self, level: u32) -> Vec<u8> {
-        if level < Self::LEVEL {
+        if level < Self::LEVEL || self.fits_previous() {
             return self.downgrade().encode(level);
         }
         encode_format(Self::VERSION, self)

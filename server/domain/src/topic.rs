@@ -79,6 +79,8 @@ impl WatchTopic {
             | RecordKey::TokenScope(_)
             | RecordKey::TokenDetails(_)
             | RecordKey::AccessSettings
+            | RecordKey::RuleCombination
+            | RecordKey::RestoreReview
             | RecordKey::SignInProvider(_)
             | RecordKey::SignInRule(_) => Some(Self::Tokens),
             RecordKey::Recent(_) | RecordKey::Window(_) | RecordKey::Series(_) => {
@@ -93,6 +95,7 @@ impl WatchTopic {
             | RecordKey::LabelSilence(_)
             | RecordKey::DestinationRouting(_)
             | RecordKey::Silences
+            | RecordKey::TeamAcknowledgement(_)
             | RecordKey::Destination(_) => Some(Self::Incidents),
             RecordKey::AccessList(_) | RecordKey::AccessEntry(..) => Some(Self::Access),
             RecordKey::Meta

@@ -36,6 +36,7 @@ mod propose;
 mod provision;
 mod rate_limit;
 mod relay;
+mod restore_review;
 mod rollout_progress;
 pub mod settings;
 mod sign_in;

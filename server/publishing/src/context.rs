@@ -64,6 +64,7 @@ pub trait PublishContext: AdmissionContext {
 }
 
 /// The revision that a write needs a resource to have. `None` means that it must not exist.
+#[derive(Clone)]
 pub struct Precondition {
     pub resource: ResourceKey,
     pub revision: Option<Digest>,

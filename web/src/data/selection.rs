@@ -1,13 +1,13 @@
 //! Store methods for the selected fleet and time range, which persist in local storage, and for the user's permissions.
 
-use krakend_api::{Event, Fleet, Role};
+use krakend_api::{Event, Fleet};
 use leptos::prelude::*;
 
 use super::browser;
 use super::store::{AppStore, LoginState, NewestVersion, RemoteData, ToastMessage};
-use crate::pure::chart::ChartAnnotation;
 use crate::pure::config_status::FleetConfigStatus;
 use crate::pure::series::LiveMetrics;
+use crate::pure::{chart::ChartAnnotation, requirement::Requirement};
 use crate::pure::{event, route};
 
 /// The selectable time ranges of the charts, in seconds, with their labels.
@@ -136,23 +136,19 @@ impl AppStore {
         }
     }
 
-    /// Returns a message for the user if their role is lower than `required`.
+    /// Returns a message for the user if they lack a permission.
     #[must_use]
-    pub fn missing_role_reason(&self, required: Role) -> Option<String> {
-        let role = match self.login.get() {
-            LoginState::SignedIn(session) => session.role,
-            _ => return Some("Sign in first.".to_owned()),
-        };
-        (role < required).then(|| {
-            let role_name = crate::pure::format::role(required);
-            format!("This needs the {role_name} role.")
-        })
+    pub fn missing_permission_reason(&self, needs: &Requirement) -> Option<String> {
+        match &*self.login.read() {
+            LoginState::SignedIn(session) => needs.refusal(session, &self.fleet_name.read()),
+            _ => Some("Sign in first.".to_owned()),
+        }
     }
 
     /// Returns a message for the user if a write is not possible right now.
     #[must_use]
-    pub fn write_blocked_reason(&self, required: Role) -> Option<String> {
-        if let Some(reason) = self.missing_role_reason(required) {
+    pub fn write_blocked_reason(&self, needs: &Requirement) -> Option<String> {
+        if let Some(reason) = self.missing_permission_reason(needs) {
             return Some(reason);
         }
         if self.is_stale() {

@@ -162,11 +162,11 @@ impl AppStore {
         self.connection.set(EventStreamState::Connecting);
         self.last_message_ms.set(browser::now_ms());
         let selected = self.fleet_name.get_untracked();
-        if let Some(own) = session.fleets.first()
-            && session.isolated
-            && !session.fleets.contains(&selected)
+        if let Some(visible) = session.visible_fleets()
+            && !visible.contains(&selected.as_str())
+            && let Some(&own) = visible.first()
         {
-            self.fleet_name.set(own.clone());
+            self.fleet_name.set(own.into());
             super::navigation::update_query(self, &[("fleet", own)]);
         }
         self.login.set(LoginState::SignedIn(session));

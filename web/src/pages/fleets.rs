@@ -4,13 +4,13 @@ use crate::data::api;
 use crate::data::navigation;
 use crate::data::reviewed_state::ReviewedState;
 use crate::data::store::{AppStore, ConfirmPrompt, DEFAULT_FLEET};
-use crate::pure::{format, route};
+use crate::pure::{format, requirement::Requirement, route};
 use crate::ui::button::{ActionButton, confirm};
 use crate::ui::control::SegmentedControl;
 use crate::ui::dialog::ModalDialog;
 use crate::ui::layout::PageHeader;
 use gloo_net::http::Method;
-use krakend_api::{EmbeddedFeatures, Fleet, GatewayKind, Role, RolloutRequest};
+use krakend_api::{EmbeddedFeatures, Fleet, GatewayKind, Permission, RolloutRequest};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub fn FleetsPage(store: AppStore) -> impl IntoView {
     let creating = RwSignal::new(false);
     let fleets = Memo::new(move |_| store.fleets.get());
     let count = Signal::derive(move || format::count(fleets.with(Vec::len) as u64, "fleet"));
-    let actions = view! { <ActionButton store label="Create fleet" required_role=Role::Operator class="primary add" testid="create-fleet" run=move || creating.set(true) /> }.into_any();
+    let actions = view! { <ActionButton store label="Create fleet" needs={Requirement::everywhere(Permission::Operate)} class="primary add" testid="create-fleet" run=move || creating.set(true) /> }.into_any();
     view! {
         <PageHeader store title="Fleets" context=count actions />
         <div class="page-text cell"><p class="text">"A fleet is a set of nodes that share one configuration, such as staging or production."</p></div>
@@ -76,7 +76,7 @@ fn row(store: AppStore, fleet: Fleet) -> impl IntoView {
         .into_iter()
         .filter(|it| engines != [*it]);
     let switches = switches.map(|engine| view! {
-        <ActionButton store label=format!("Switch to {}", engine_name(engine)) required_role=Role::Operator class="small" testid=format!("switch-{name}-to-{}", engine_name(engine)) run=move || spawn_local(confirm_engine(store, fleet.get_value(), engine)) />
+        <ActionButton store label=format!("Switch to {}", engine_name(engine)) needs={Requirement::from(Permission::Operate).in_fleet(Some(&name))} class="small" testid=format!("switch-{name}-to-{}", engine_name(engine)) run=move || spawn_local(confirm_engine(store, fleet.get_value(), engine)) />
     }).collect_view();
     view! {
         <tr data-testid="fleet-row" data-name=name.clone()>
@@ -85,7 +85,7 @@ fn row(store: AppStore, fleet: Fleet) -> impl IntoView {
             <td class="hide-phone">{version}</td>
             <td>{names}</td>
             <td class="hide-phone">{rollouts}</td>
-            <td><div class="fleet-actions">{switches} <ActionButton store label="Remove" required_role=Role::Admin class="danger small" testid=format!("remove-{name}") blocked=Signal::stored(blocked) run=move || confirm_removal(store, fleet.get_value().name) /></div></td>
+            <td><div class="fleet-actions">{switches} <ActionButton store label="Remove" needs={Requirement::everywhere(Permission::Administer)} class="danger small" testid=format!("remove-{name}") blocked=Signal::stored(blocked) run=move || confirm_removal(store, fleet.get_value().name) /></div></td>
         </tr>
     }
 }

@@ -26,6 +26,7 @@ pub mod objective;
 pub mod policy;
 pub mod removed_endpoints;
 pub mod request_search;
+pub mod requirement;
 pub mod rollout;
 pub mod rollout_controls;
 pub mod rollout_view;

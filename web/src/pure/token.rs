@@ -1,6 +1,6 @@
 //! Parses and formats a token's rate limits and fleet restrictions.
 
-use krakend_api::{Grant, Role};
+use krakend_api::{Grant, Role, ScopedGrant};
 
 use super::format;
 
@@ -30,14 +30,20 @@ pub fn format_limits(requests_per_s: Option<u32>, concurrent: Option<u32>) -> Op
     }
 }
 
-/// Formats a token's grant, or else its role.
+/// Formats the kinds of a token's grants, such as `operator, member`, or else its grant or role.
 #[must_use]
-pub fn format_rights(role: Role, grant: Option<Grant>) -> &'static str {
-    match grant {
+pub fn format_rights(role: Role, grant: Option<Grant>, grants: &[ScopedGrant]) -> String {
+    if ScopedGrant::beyond_one_role(grants).is_some() {
+        let mut kinds = Vec::from_iter(grants.iter().map(|grant| grant.kind.as_str()));
+        kinds.dedup();
+        return kinds.join(", ");
+    }
+    let text = match grant {
         Some(Grant::Check) => "check only",
         Some(Grant::Publish) => "publish only",
         None => format::role(role),
-    }
+    };
+    text.to_owned()
 }
 
 /// Formats a token's fleets as `default` or `default and 2 more`, or as `all` if it is unrestricted.

@@ -1,16 +1,18 @@
 //! Buttons for write actions, and helpers that run or confirm an action.
 
-use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt};
-use krakend_api::Role;
+use crate::{
+    data::store::{AppStore, AsyncAction, ConfirmPrompt},
+    pure::requirement::Requirement,
+};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 
-/// A button for an action that requires the role `need` and a leader. While it is disabled, its tooltip gives the reason.
+/// A button for an action that needs a permission and a leader. While it is disabled, its tooltip gives the reason.
 #[component]
 pub fn ActionButton(
     store: AppStore,
     #[prop(into)] label: Signal<String>,
-    required_role: Role,
+    #[prop(into)] needs: Requirement,
     /// Extra CSS classes, such as `primary`, `danger` or `small`.
     #[prop(optional, into)]
     class: String,
@@ -22,7 +24,7 @@ pub fn ActionButton(
 ) -> impl IntoView {
     let reason = Memo::new(move |_| {
         store
-            .write_blocked_reason(required_role)
+            .write_blocked_reason(&needs)
             .or_else(|| blocked.and_then(|b| b.get()))
     });
     view! {
@@ -41,11 +43,11 @@ pub fn ActionButton(
 pub fn DownloadLink(
     store: AppStore,
     label: &'static str,
-    required_role: Role,
+    #[prop(into)] needs: Requirement,
     href: &'static str,
     testid: &'static str,
 ) -> impl IntoView {
-    let reason = Memo::new(move |_| store.write_blocked_reason(required_role));
+    let reason = Memo::new(move |_| store.write_blocked_reason(&needs));
     move || {
         match reason.get() {
         None => {

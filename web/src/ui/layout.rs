@@ -14,7 +14,7 @@ use crate::data::store::{AppStore, ConfirmPrompt, EventStreamState, LoginState};
 use crate::pure::event::StatusMark;
 use crate::pure::route::{NavSection, PageLocation};
 use crate::pure::{format, incident, nodes};
-use krakend_api::{LicenseState, Manager, ManagerRole, NodeState};
+use krakend_api::{LicenseState, Manager, ManagerRole, NodeState, ScopedGrant};
 use leptos::prelude::*;
 use std::sync::Arc;
 
@@ -273,12 +273,15 @@ pub fn Brand() -> impl IntoView {
 fn user_info(store: AppStore) -> impl IntoView {
     move || match store.login.get() {
         LoginState::SignedIn(session) => {
-            let role = crate::pure::token::format_rights(session.role, session.grant);
+            let role =
+                crate::pure::token::format_rights(session.role, session.grant, &session.grants);
+            let grants =
+                ScopedGrant::beyond_one_role(&session.grants).map(|grants| grants.join("; "));
             Some(view! {
                 <IconView icon=IconName::Person />
                 <strong title=session.name.clone()>{session.name.clone()}</strong>
                 // The initial token is named after its role, so do not show the same word twice.
-                <span>{(role != session.name).then_some(role)}</span>
+                <span title=grants>{(role != session.name).then_some(role)}</span>
             })
         }
         _ => None,

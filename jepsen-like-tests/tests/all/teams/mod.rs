@@ -5,6 +5,7 @@ mod changes;
 mod edits;
 mod ignored_features;
 mod jobs;
+mod people;
 mod platform;
 mod queue;
 mod trials;

@@ -1,8 +1,10 @@
 //! Tests of the silences and destinations that match labels.
 
 use krakend_domain::{
-    AlertingCommand, DestinationRouting, HOUR_MS, IncidentCommand, IncidentSeverity,
-    IncidentSubject, LabelSilence, MINUTE_MS, NotificationFormat,
+    AlertingCommand, AuditActor, AuditChannel, Command, DestinationRouting, Digest, Grant,
+    GrantKind, GrantSet, HOUR_MS, IdentityCommand, IncidentCommand, IncidentSeverity,
+    IncidentSubject, LabelSilence, MINUTE_MS, NewToken, NotificationFormat, Team, TeamCommand,
+    TokenRecord, TokenRole, TokenScope,
 };
 
 use super::leader::*;
@@ -156,4 +158,81 @@ fn a_quiet_endpoint_does_not_page_for_maintenance_that_still_fills_its_window() 
         minute(&mut leader, responses("/users", 200, 2));
     }
     assert_eq!(leader.pages, [""; 0]);
+}
+
+/// Gives each of the two endpoints of the service `orders` to a team, and returns a member of each.
+fn add_two_teams(leader: &mut TestLeader) -> [AuditActor; 2] {
+    [("a", 71), ("b", 72)].map(|(name, number)| {
+        let team = Team {
+            prefixes: [format!("/orders/{name}")].into(),
+            ..Team::default()
+        };
+        let command = TeamCommand::SetTeam {
+            name: name.into(),
+            team: Some(team),
+            by: "admin".into(),
+        };
+        leader.apply(command.in_fleet(&fleet()));
+        let record = TokenRecord {
+            id: node_id(number).0,
+            name: name.into(),
+            role: TokenRole::Viewer,
+            sha256: Digest::default(),
+            created_by: "admin".into(),
+            expires_ms: None,
+        };
+        let grants = GrantSet::from_iter([Grant {
+            kind: GrantKind::Member,
+            team: Some(name.into()),
+            fleets: [].into(),
+        }]);
+        let token = NewToken::with_grants(record, TokenScope::default(), &grants);
+        leader.apply(Command::Identity(Box::new(IdentityCommand::create_token(
+            token, grants,
+        ))));
+        AuditActor {
+            token_id: Some(node_id(number).0),
+            name: name.into(),
+            role: None,
+            address: None,
+            via: AuditChannel::Api,
+            request: String::new(),
+            action: None,
+        }
+    })
+}
+
+#[test]
+fn a_team_s_acknowledgement_does_not_stop_a_page_that_it_shares_with_another() {
+    let mut leader = TestLeader::new();
+    let members = add_two_teams(&mut leader);
+    leader.route("shared", ("fleet", "default"));
+    leader.route("own", ("team", "a"));
+    leader.serve(3 * MINUTE_MS, &orders_are_down());
+    assert_eq!(
+        [leader.events("shared"), leader.events("own")],
+        [[Opened]; 2]
+    );
+    for (actor, shared, own) in [
+        (&members[0], vec![], vec![Acknowledged]),
+        (&members[1], vec![Acknowledged], vec![]),
+    ] {
+        let state = leader.state.clone();
+        let mut open = state.open_incidents();
+        let incident =
+            open.find(|incident| state.team_of_incident(incident.id) == Some(&actor.name));
+        let command = IncidentCommand::SetAcknowledged {
+            id: incident.unwrap().id,
+            is_acknowledged: true,
+            by: actor.name.clone(),
+        };
+        leader.apply(Command::Audited {
+            actor: actor.clone(),
+            command: Box::new(Command::Incident(Box::new(command))),
+        });
+        assert_eq!(
+            (leader.events("shared"), leader.events("own")),
+            (shared, own)
+        );
+    }
 }

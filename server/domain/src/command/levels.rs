@@ -48,9 +48,8 @@ impl Command {
             Self::RecordSamples { .. } | Self::SetBudget(_) | Self::ConfirmBudget { .. } => {
                 BUDGET_LEVEL
             }
-            Self::Identity(_) | Self::RecordRequest(_) | Self::SetEnforcement { .. } => {
-                IDENTITY_LEVEL
-            }
+            Self::Identity(command) => command.needs_level(),
+            Self::RecordRequest(_) | Self::SetEnforcement { .. } => IDENTITY_LEVEL,
             Self::Conditional { command, .. } | Self::Overriding { command, .. } => {
                 command.needs_level().max(IDENTITY_LEVEL)
             }

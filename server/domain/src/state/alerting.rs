@@ -32,6 +32,14 @@ impl ClusterState {
         self.incident_details.get(&id).map(AsRef::as_ref)
     }
 
+    /// The value of the incident's label `team`.
+    pub fn team_of_incident(&self, id: u64) -> Option<&str> {
+        self.incident_details(id)?
+            .labels
+            .get("team")
+            .map(String::as_str)
+    }
+
     pub fn incident_cause(&self, id: u64) -> Option<&IncidentCause> {
         self.incident_details(id)?.cause.as_ref()
     }

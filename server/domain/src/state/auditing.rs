@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use super::{ApplyTransaction, ClusterState, summary};
 use crate::{
-    AuditActor, AuditChain, AuditChannel, AuditRecord, AuditTrail, Command, CommandError,
-    CommandOutput, Digest, IDENTITY_LEVEL, Millis, NodeState, ObservedRequest,
-    audit::sanitize_text,
+    AuditActor, AuditChain, AuditChannel, AuditRecord, AuditTrail, Change, Command, CommandError,
+    CommandOutput, Digest, FleetName, IDENTITY_LEVEL, Millis, NodeState, ObservedRequest,
+    RIGHTS_LEVEL, ServedChange, audit::sanitize_text,
 };
 
 impl ClusterState {
@@ -37,6 +37,7 @@ impl ApplyTransaction<'_> {
         self.caller = actor.token_id;
         self.bind_to_policy(actor, command)?;
         let summary = summary::summarize(self.state, command);
+        let team = self.state.team_of_command(command);
         let result = self.run(command)?;
         let is_noop = result == CommandOutput::Unchanged
             || matches!(result, CommandOutput::Change(receipt) if receipt.effect == crate::ChangeEffect::Unchanged)
@@ -47,6 +48,7 @@ impl ApplyTransaction<'_> {
                 summary.add_deviations(command, self.override_reason.as_deref());
             }
             self.append_audit_record(AuditTrail::Writes, self.now, actor, summary);
+            self.annotate_audit_record(|record| record.teams.extend(team));
         }
         Ok(result)
     }
@@ -60,9 +62,13 @@ impl ApplyTransaction<'_> {
         if self.state.is_forming() || !is_auto_audited(self.state, command) {
             return self.run(command);
         }
+        self.apply_audited(&self.leader_actor(), command)
+    }
+
+    fn leader_actor(&self) -> AuditActor {
         let leader = self.state.meta.leader;
         let leader = leader.and_then(|(id, _)| self.state.managers.get(&id));
-        let actor = AuditActor {
+        AuditActor {
             token_id: None,
             name: leader.map_or("a manager".into(), |it| it.name.clone()),
             role: None,
@@ -70,8 +76,66 @@ impl ApplyTransaction<'_> {
             via: AuditChannel::Manager,
             request: String::new(),
             action: None,
+        }
+    }
+
+    pub(super) fn note_served(&mut self, fleet: &FleetName, change: &Change) {
+        let served = ServedChange {
+            id: change.id,
+            team: change.owner().team().map(Into::into),
+            version: change.version,
+            commit: change
+                .request
+                .commit
+                .as_ref()
+                .map(|commit| commit.id.clone()),
         };
-        self.apply_audited(&actor, command)
+        self.served.push((fleet.clone(), served));
+    }
+
+    /// A log entry has at most one record. So a write that put changes into service lists them in
+    /// its own, and any other entry gets one in the leader's name.
+    pub(super) fn audit_served_changes(&mut self) {
+        let served = std::mem::take(&mut self.served);
+        let Some((fleet, _)) = served.first().cloned() else {
+            return;
+        };
+        let of_fleet = served.into_iter().filter(|(other, _)| *other == fleet);
+        let served = Vec::from_iter(of_fleet.map(|(_, change)| change));
+        if self
+            .state
+            .audit()
+            .next_back()
+            .is_none_or(|record| record.index != self.index)
+        {
+            let version = self.state.serving_version(&fleet);
+            let ids = Vec::from_iter(served.iter().map(|change| change.id.to_string()));
+            let summary = summary::AuditSummary {
+                fleet: Some(fleet),
+                after: Some(format!("change {}", ids.join(", "))),
+                ..summary::AuditSummary::new(AuditRecord::SERVE_ACTION, format!("v{version}"))
+            };
+            self.append_audit_record(AuditTrail::Writes, self.now, &self.leader_actor(), summary);
+        }
+        self.annotate_audit_record(|record| {
+            record
+                .teams
+                .extend(served.iter().filter_map(|change| change.team.clone()));
+            record.teams.sort();
+            record.teams.dedup();
+            record.served = served;
+        });
+    }
+
+    /// Sets fields of this entry's record that its hash leaves out.
+    fn annotate_audit_record(&mut self, annotate: impl FnOnce(&mut AuditRecord)) {
+        if self.state.meta.feature_level < RIGHTS_LEVEL {
+            return;
+        }
+        let writes = self.state.audit_chain_mut(AuditTrail::Writes);
+        if let Some(record) = writes.records.get_mut(&self.index) {
+            annotate(Arc::make_mut(record));
+        }
     }
 
     pub(super) fn apply_record_request(&mut self, request: &ObservedRequest) -> CommandOutput {
@@ -110,6 +174,8 @@ impl ApplyTransaction<'_> {
             before: summary.before.as_deref().map(sanitize_text),
             after: summary.after.as_deref().map(sanitize_text),
             hash: Digest::default(),
+            teams: Vec::new(),
+            served: Vec::new(),
         };
         let chain = self.state.audit_chain_mut(trail);
         let pruned = chain.append(record, trail.max_records());

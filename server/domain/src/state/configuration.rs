@@ -108,6 +108,9 @@ impl ApplyTransaction<'_> {
         // Compare digests too, because after a restore the node's version number may refer to different content here.
         let is_known =
             (self.state.version(&before.fleet, *number)).is_some_and(|it| it.digest == *digest);
+        if refusal.is_none() && !is_stale {
+            self.note_reverted_node(&before, *epoch, *number);
+        }
         if is_known && !is_stale {
             match refusal {
                 Some(_) => self.on_version_refused(&before.fleet, *number),

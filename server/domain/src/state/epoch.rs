@@ -72,6 +72,9 @@ impl ApplyTransaction<'_> {
             self.mark_changed(RecordKey::Secret);
         }
         self.remove_managers_except(new.manager_id);
+        if new.cause == NewEpochReason::Restored {
+            self.end_sessions_after_restore();
+        }
         let kind = match new.cause {
             NewEpochReason::Restored => EventKind::GroupRestored,
             NewEpochReason::Recovered => EventKind::GroupRecovered,

@@ -5,8 +5,8 @@
 
 use super::{ApplyTransaction, ClusterState};
 use crate::{
-    CommandError, CommandOutput, Digest, Identity, Millis, NewToken, RecordKey, ResourceKey,
-    TokenDetails, TokenId, TokenOrigin, TokenRecord, TokenScope,
+    CommandError, CommandOutput, Digest, GrantSet, Identity, Millis, NewToken, RecordKey,
+    ResourceKey, TokenDetails, TokenId, TokenOrigin, TokenRecord, TokenScope,
 };
 
 /// Beyond these limits, a new token replaces the one that would expire first.
@@ -41,6 +41,7 @@ impl ApplyTransaction<'_> {
     pub(super) fn apply_exchange_token(
         &mut self,
         token: &NewToken,
+        grants: &GrantSet,
         identity: &Identity,
         admitted_by: &[(ResourceKey, Digest)],
     ) -> Result<CommandOutput, CommandError> {
@@ -57,6 +58,7 @@ impl ApplyTransaction<'_> {
             is_isolated: token.is_isolated,
             grant: token.grant,
             teams: token.teams.clone(),
+            grants: grants.clone(),
             identity: Some(identity.clone()),
             origin: TokenOrigin::SignIn {
                 rules: rules.collect(),

@@ -8,7 +8,7 @@ use super::{ApplyTransaction, ClusterState};
 use crate::{
     CommandError, CommandOutput, DeliveredState, Incident, IncidentAcknowledgement,
     IncidentCommand, IncidentKey, IncidentObservation, IncidentSilence, IncidentStatus,
-    MAX_INCIDENTS, MAX_OPEN_INCIDENTS, MINUTE_MS, Millis, RecordKey, format_duration,
+    MAX_INCIDENTS, MAX_OPEN_INCIDENTS, MINUTE_MS, Millis, RIGHTS_LEVEL, RecordKey, format_duration,
 };
 
 /// An incident that opens within this time after the previous one with its key is a recurrence.
@@ -35,6 +35,11 @@ impl ClusterState {
     pub fn silence(&self, incident: &Incident, now: Millis) -> Option<&IncidentSilence> {
         let silence = self.silences.get(&incident.key);
         silence.filter(|it| now < it.until_ms && incident.severity <= it.max_severity)
+    }
+
+    /// Whether only the incident's own team has acknowledged it, which speaks for no other owner.
+    pub fn is_acknowledged_by_team(&self, id: u64) -> bool {
+        self.team_acknowledgements.contains_key(&id)
     }
 
     pub(super) fn summarize_incident_command(&self, command: &IncidentCommand) -> AuditSummary {
@@ -102,18 +107,7 @@ impl ApplyTransaction<'_> {
                 id,
                 is_acknowledged,
                 by,
-            } => self.change_incident(*id, |it| {
-                // An ended incident is history.
-                if !it.is_open() {
-                    return;
-                }
-                let new = IncidentAcknowledgement {
-                    by: by.clone(),
-                    at_ms: now,
-                };
-                it.acknowledgement =
-                    is_acknowledged.then(|| it.acknowledgement.take().unwrap_or(new));
-            }),
+            } => self.set_acknowledged(*id, *is_acknowledged, by),
             IncidentCommand::SetSilence {
                 id,
                 duration_ms,
@@ -130,6 +124,46 @@ impl ApplyTransaction<'_> {
                 self.set_silence(incident.key.clone(), silence)
             }
         }
+    }
+
+    fn set_acknowledged(
+        &mut self,
+        id: u64,
+        is_acknowledged: bool,
+        by: &str,
+    ) -> Result<CommandOutput, CommandError> {
+        let incident = self.state.incident(id)?.clone();
+        // An ended incident is history.
+        if !incident.is_open() {
+            return Ok(CommandOutput::Unchanged);
+        }
+        let new = IncidentAcknowledgement {
+            by: by.into(),
+            at_ms: self.now,
+        };
+        let output = self.change_incident(id, |incident| {
+            incident.acknowledgement =
+                is_acknowledged.then(|| incident.acknowledgement.take().unwrap_or(new));
+        })?;
+        let fleet = incident.key.fleet.as_ref();
+        let is_member = fleet.is_some_and(|fleet| self.submitter(fleet).has_grant);
+        if is_acknowledged && is_member && self.state.meta.feature_level >= RIGHTS_LEVEL {
+            if incident.acknowledgement.is_none() {
+                self.state.team_acknowledgements.insert(id, ());
+                self.mark_changed(RecordKey::TeamAcknowledgement(id));
+            }
+        } else if self.remove_team_acknowledgement(id) {
+            return Ok(CommandOutput::Done);
+        }
+        Ok(output)
+    }
+
+    fn remove_team_acknowledgement(&mut self, id: u64) -> bool {
+        let existed = self.state.team_acknowledgements.remove(&id).is_some();
+        if existed {
+            self.mark_changed(RecordKey::TeamAcknowledgement(id));
+        }
+        existed
     }
 
     pub(super) fn observe_incident(&mut self, observation: &IncidentObservation) -> CommandOutput {
@@ -207,6 +241,7 @@ impl ApplyTransaction<'_> {
         };
         self.state.incidents.remove(&id);
         self.mark_changed(RecordKey::Incident(id));
+        self.remove_team_acknowledgement(id);
         if self.state.incident_details.remove(&id).is_some() {
             self.mark_changed(RecordKey::IncidentDetails(id));
         }

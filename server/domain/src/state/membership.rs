@@ -170,6 +170,10 @@ impl ApplyTransaction<'_> {
         if before < crate::CHANGE_LEVEL && level >= crate::CHANGE_LEVEL {
             self.migrate_to_changes();
         }
+        if before < crate::RIGHTS_LEVEL && level >= crate::RIGHTS_LEVEL {
+            self.keep_highest_rule();
+            self.excuse_old_restore();
+        }
         Ok(CommandOutput::Done)
     }
 

@@ -5,6 +5,7 @@ mod access_summary;
 mod address_changes;
 mod alarm_events;
 mod alerting;
+mod audit_teams;
 mod auditing;
 mod backup;
 mod budget;
@@ -45,6 +46,7 @@ mod pruning;
 mod read;
 mod record_keys;
 mod removed_managers;
+mod restore_review;
 mod revoked_nodes;
 mod rollout_members;
 mod rollout_steps;
@@ -56,6 +58,7 @@ mod series;
 mod serving;
 mod sharing;
 mod sign_in;
+mod sign_out;
 mod stale_series;
 mod steering;
 mod summary;
@@ -175,6 +178,9 @@ pub struct ClusterState {
     /// The fleets in which a lost protection or input needs a declaration.
     pub(crate) required_declarations: OrdMap<FleetName, ()>,
     pub(crate) node_conditions: OrdMap<NodeId, crate::NodeConditions>,
+    pub(crate) rule_combination: crate::RuleCombination,
+    pub(crate) restore_review: crate::RestoreReview,
+    pub(crate) team_acknowledgements: OrdMap<u64, ()>,
     legacy: legacy::LegacyRecords,
 }
 
@@ -213,6 +219,7 @@ impl ClusterState {
         let mut tx = ApplyTransaction::begin(self, index, entry);
         let result = tx.run_with_auto_audit(&entry.command);
         tx.settle_changes();
+        tx.audit_served_changes();
         tx.finish(result)
     }
 }

@@ -3,15 +3,21 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use serde::Serialize;
 
 use super::ClusterState;
 use crate::change::{ChangeCounters, OwnerRecord};
 use crate::record::{decode, encode};
 use crate::table::Format;
-use crate::{
-    AccessSettings, ActiveSecretRecord, AuditAnchor, AuditRecord, AuditTrail, BackupStatus, Change,
-    ChangeId, GossipKeyring, LicenseTracking, RecordDecodeError, RecordKey, Rollout, SeriesMeta,
-};
+use crate::{AuditRecord, AuditTrail, Change, ChangeId, RecordDecodeError, RecordKey, Rollout};
+
+/// A value that still has its default is not stored as a record.
+fn encode_unless_default<T: Default + PartialEq + Serialize>(value: &T) -> Option<Vec<u8>> {
+    if *value == T::default() {
+        return None;
+    }
+    Some(encode(value))
+}
 
 impl ClusterState {
     /// Encodes the record with this key, or returns `None` if it does not exist.
@@ -43,26 +49,18 @@ impl ClusterState {
                 self.idempotency_age.get(&(*at, *index)).map(encode)
             }
             RecordKey::Lineage => (!self.lineage.is_empty()).then(|| encode(&self.lineage)),
-            RecordKey::Backup => {
-                (self.backup != BackupStatus::default()).then(|| encode(&self.backup))
-            }
+            RecordKey::Backup => encode_unless_default(&self.backup),
             RecordKey::Clock => Some(encode(&self.clock)),
             RecordKey::Changes => Some(encode(&self.topics)),
             RecordKey::StagedBody(upload) => self.uploads.get(upload).map(encode),
             RecordKey::StagedChunk(upload, part) => {
                 self.upload_chunks.get(&(*upload, *part)).map(encode)
             }
-            // A value that still has its default is not stored as a record.
-            RecordKey::Secret => {
-                (self.secret != ActiveSecretRecord::default()).then(|| encode(&self.secret))
-            }
+            RecordKey::Secret => encode_unless_default(&self.secret),
             RecordKey::Certificate(id) => self.certificates.get(id).map(encode),
-            RecordKey::LicenseNotes => (self.license_tracking != LicenseTracking::default())
-                .then(|| encode(&self.license_tracking)),
+            RecordKey::LicenseNotes => encode_unless_default(&self.license_tracking),
             RecordKey::NodeNote(id) => self.gossip_blockages.get(id).map(encode),
-            RecordKey::Keyring => {
-                (self.keyring != GossipKeyring::default()).then(|| encode(&self.keyring))
-            }
+            RecordKey::Keyring => encode_unless_default(&self.keyring),
             RecordKey::KeyringHeld(id) => self.keyring_acks.get(id).map(encode),
             RecordKey::Series(key) => self.series.record(key).as_ref().map(encode),
             RecordKey::ClosedWindows => {
@@ -72,18 +70,18 @@ impl ClusterState {
             RecordKey::LastFoldedFleet => self.last_folded_fleet.as_ref().map(encode),
             RecordKey::Budget => self.budget.as_ref().map(encode),
             RecordKey::MetricsAddress(id) => self.metrics_addresses.get(id).map(encode),
-            RecordKey::SeriesMeta => {
-                (self.series_meta != SeriesMeta::default()).then(|| encode(&self.series_meta))
-            }
+            RecordKey::SeriesMeta => encode_unless_default(&self.series_meta),
             RecordKey::Audit(index) => self.encode_audit_record(AuditTrail::Writes, *index),
             RecordKey::TrailRecord(trail, index) => self.encode_audit_record(*trail, *index),
             RecordKey::AuditAnchor => self.encode_audit_anchor(AuditTrail::Writes),
             RecordKey::TrailAnchor(trail) => self.encode_audit_anchor(*trail),
-            RecordKey::TokenDetails(id) => self.token_details.get(id).map(encode),
-            RecordKey::AccessSettings if self.access_settings == AccessSettings::default() => None,
-            RecordKey::AccessSettings => Some(encode(&self.access_settings)),
-            RecordKey::SignInProvider(name) => self.sign_in_providers.get(name).map(encode),
-            RecordKey::SignInRule(name) => self.sign_in_rules.get(name).map(encode),
+            RecordKey::TokenDetails(id) => Some(self.token_details.get(id)?.encode(level)),
+            RecordKey::RuleCombination => encode_unless_default(&self.rule_combination),
+            RecordKey::RestoreReview => encode_unless_default(&self.restore_review),
+            RecordKey::TeamAcknowledgement(id) => self.team_acknowledgements.get(id).map(encode),
+            RecordKey::AccessSettings => encode_unless_default(&self.access_settings),
+            RecordKey::SignInProvider(name) => Some(self.sign_in_provider(name)?.encode(level)),
+            RecordKey::SignInRule(name) => Some(self.sign_in_rule(name)?.encode(level)),
             RecordKey::Enforcement(fleet) => self.enforcements.get(fleet).map(encode),
             RecordKey::RequiredDeclarations(fleet) => {
                 self.required_declarations.get(fleet).map(encode)
@@ -151,16 +149,18 @@ impl ClusterState {
     }
 
     fn encode_audit_record(&self, trail: AuditTrail, index: u64) -> Option<Vec<u8>> {
-        self.audit_chain(trail).records.get(&index).map(encode)
+        let record = self.audit_chain(trail).records.get(&index)?;
+        Some(record.encode(self.meta.feature_level))
     }
 
     fn encode_audit_anchor(&self, trail: AuditTrail) -> Option<Vec<u8>> {
-        let anchor = &self.audit_chain(trail).anchor;
-        (*anchor != AuditAnchor::default()).then(|| encode(anchor))
+        encode_unless_default(&self.audit_chain(trail).anchor)
     }
 
-    fn load_audit_record(&mut self, trail: AuditTrail, index: u64, record: Arc<AuditRecord>) {
-        self.audit_chain_mut(trail).records.insert(index, record);
+    fn load_audit_record(&mut self, trail: AuditTrail, index: u64, record: AuditRecord) {
+        self.audit_chain_mut(trail)
+            .records
+            .insert(index, Arc::new(record));
     }
 
     /// Encodes all records, grouped by kind and sorted by key, so that equal states produce identical bytes.
@@ -266,10 +266,10 @@ impl ClusterState {
                 self.metrics_addresses.insert(*id, decode(&key, value)?);
             }
             RecordKey::Audit(index) => {
-                self.load_audit_record(AuditTrail::Writes, *index, decode(&key, value)?)
+                self.load_audit_record(AuditTrail::Writes, *index, Format::decode(&key, value)?)
             }
             RecordKey::TrailRecord(trail, index) => {
-                self.load_audit_record(*trail, *index, decode(&key, value)?)
+                self.load_audit_record(*trail, *index, Format::decode(&key, value)?)
             }
             RecordKey::AuditAnchor => {
                 self.audit_chain_mut(AuditTrail::Writes).anchor = decode(&key, value)?
@@ -278,16 +278,21 @@ impl ClusterState {
                 self.audit_chain_mut(*trail).anchor = decode(&key, value)?
             }
             RecordKey::TokenDetails(id) => {
-                self.token_details.insert(*id, decode(&key, value)?);
+                self.token_details.insert(*id, Format::decode(&key, value)?);
+            }
+            RecordKey::RuleCombination => self.rule_combination = decode(&key, value)?,
+            RecordKey::RestoreReview => self.restore_review = decode(&key, value)?,
+            RecordKey::TeamAcknowledgement(id) => {
+                self.team_acknowledgements.insert(*id, decode(&key, value)?);
             }
             RecordKey::AccessSettings => self.access_settings = decode(&key, value)?,
             RecordKey::SignInProvider(name) => {
                 self.sign_in_providers
-                    .insert(name.clone(), decode(&key, value)?);
+                    .insert(name.clone(), Format::decode(&key, value)?);
             }
             RecordKey::SignInRule(name) => {
                 self.sign_in_rules
-                    .insert(name.clone(), decode(&key, value)?);
+                    .insert(name.clone(), Format::decode(&key, value)?);
             }
             RecordKey::Enforcement(fleet) => {
                 self.enforcements

@@ -6,10 +6,11 @@ use crate::{AuditTrail, RecordKey, WindowKey};
 impl ClusterState {
     pub(super) fn keys(&self) -> impl Iterator<Item = RecordKey> + '_ {
         // A single chain would exceed the compiler's recursion limit in the crates that use it.
-        let groups: [Box<dyn Iterator<Item = RecordKey> + Send>; 3] = [
+        let groups: [Box<dyn Iterator<Item = RecordKey> + Send>; 4] = [
             Box::new(self.group_keys()),
             Box::new(self.fleet_keys()),
             Box::new(self.usage_keys()),
+            Box::new(self.rights_keys()),
         ];
         groups.into_iter().flatten()
     }
@@ -19,6 +20,13 @@ impl ClusterState {
         let endpoints = self.input_usage.keys().cloned();
         let endpoints = endpoints.map(|(fleet, endpoint)| RecordKey::InputUsage(fleet, endpoint));
         fleets.map(RecordKey::RequiredDeclarations).chain(endpoints)
+    }
+
+    fn rights_keys(&self) -> impl Iterator<Item = RecordKey> + '_ {
+        let incidents = self.team_acknowledgements.keys().copied();
+        incidents
+            .map(RecordKey::TeamAcknowledgement)
+            .chain([RecordKey::RuleCombination, RecordKey::RestoreReview])
     }
 
     fn group_keys(&self) -> impl Iterator<Item = RecordKey> + '_ {

@@ -2,9 +2,10 @@
 
 use super::summary::AuditSummary;
 use super::{ApplyTransaction, ClusterState};
+use crate::table::Format;
 use crate::{
-    AccessSettings, CommandError, CommandOutput, IdentityCommand, RecordKey, ResourceKey,
-    SignInProvider, SignInRule, TokenOrigin,
+    AccessSettings, CommandError, CommandOutput, GrantSet, IdentityCommand, RIGHTS_LEVEL,
+    RecordKey, ResourceKey, RuleCombination, SignInProvider, SignInRule, TokenOrigin,
 };
 
 const MAX_PROVIDERS: usize = 50;
@@ -31,6 +32,19 @@ impl ClusterState {
         self.sign_in_rules.get(name)
     }
 
+    pub fn rule_combination(&self) -> RuleCombination {
+        self.rule_combination
+    }
+
+    /// Whether somebody whom several rules admit gets the rights of all.
+    pub fn combines_rules(&self) -> bool {
+        match self.rule_combination {
+            RuleCombination::Initial => self.meta.feature_level >= RIGHTS_LEVEL,
+            RuleCombination::Upgraded => false,
+            RuleCombination::Chosen { is_combined } => is_combined,
+        }
+    }
+
     fn rules_of_provider(&self, provider: &str) -> Vec<String> {
         let rules = self.sign_in_rules();
         let rules = rules.filter(|(_, rule)| rule.provider == provider);
@@ -38,7 +52,6 @@ impl ClusterState {
     }
 
     pub(super) fn summarize_identity_command(&self, command: &IdentityCommand) -> AuditSummary {
-        let verb = |is_set: bool| if is_set { "set" } else { "remove" };
         match command {
             IdentityCommand::CreateToken(token) => AuditSummary::of_new_token(token),
             IdentityCommand::SetAccessSettings(settings) => AuditSummary {
@@ -46,23 +59,80 @@ impl ClusterState {
                 after: Some(describe_settings(*settings)),
                 ..AuditSummary::new("set-access-settings", "tokens")
             },
-            IdentityCommand::SetProvider { name, provider } => AuditSummary {
-                before: self.sign_in_provider(name).map(describe_provider),
-                after: provider.as_ref().map(describe_provider),
-                ..AuditSummary::new(
-                    &format!("{}-sign-in-provider", verb(provider.is_some())),
-                    name,
-                )
+            IdentityCommand::CreateTokenV2 { token, grants } => AuditSummary {
+                after: Some(grants.to_string()),
+                ..AuditSummary::of_new_token(token)
             },
-            IdentityCommand::SetRule { name, rule } => AuditSummary {
-                before: self.sign_in_rule(name).map(describe_rule),
-                after: rule.as_ref().map(describe_rule),
-                ..AuditSummary::new(&format!("{}-sign-in-rule", verb(rule.is_some())), name)
+            IdentityCommand::SetProvider { name, provider } => {
+                self.summarize_provider(name, provider.clone().map(Format::migrate).as_ref())
+            }
+            IdentityCommand::SetProviderV2 { name, provider } => {
+                self.summarize_provider(name, Some(provider))
+            }
+            IdentityCommand::SetRule { name, rule } => {
+                self.summarize_rule(name, rule.clone().map(Format::migrate).as_ref())
+            }
+            IdentityCommand::SetRuleV2 { name, rule } => self.summarize_rule(name, Some(rule)),
+            IdentityCommand::CombineRules(is_combined) => AuditSummary {
+                before: Some(describe_combination(self.combines_rules())),
+                after: Some(describe_combination(*is_combined)),
+                ..AuditSummary::new("set-rule-combination", "sign-in rules")
             },
-            IdentityCommand::ExchangeToken { .. }
+            IdentityCommand::SignOut {
+                name,
+                revokes_tokens,
+                ..
+            } => {
+                let ended = if *revokes_tokens {
+                    "sessions and tokens"
+                } else {
+                    "sessions"
+                };
+                AuditSummary {
+                    after: Some(format!("{ended} ended")),
+                    ..AuditSummary::new("sign-out-person", name)
+                }
+            }
+            IdentityCommand::ConfirmRestore => {
+                AuditSummary::new("confirm-restore", format!("epoch {}", self.meta.epoch))
+            }
+            IdentityCommand::ExchangeTokenV2 { .. }
+            | IdentityCommand::ExchangeToken { .. }
             | IdentityCommand::DeriveToken { .. }
             | IdentityCommand::RecordTokenUse(_) => AuditSummary::new("write", "tokens"),
         }
+    }
+
+    fn summarize_provider(&self, name: &str, provider: Option<&SignInProvider>) -> AuditSummary {
+        let action = match provider {
+            Some(_) => "set-sign-in-provider",
+            None => "remove-sign-in-provider",
+        };
+        AuditSummary {
+            before: self.sign_in_provider(name).map(describe_provider),
+            after: provider.map(describe_provider),
+            ..AuditSummary::new(action, name)
+        }
+    }
+
+    fn summarize_rule(&self, name: &str, rule: Option<&SignInRule>) -> AuditSummary {
+        let action = match rule {
+            Some(_) => "set-sign-in-rule",
+            None => "remove-sign-in-rule",
+        };
+        AuditSummary {
+            before: self.sign_in_rule(name).map(describe_rule),
+            after: rule.map(describe_rule),
+            ..AuditSummary::new(action, name)
+        }
+    }
+}
+
+fn describe_combination(is_combined: bool) -> String {
+    if is_combined {
+        "rights add up".into()
+    } else {
+        "only the highest role counts".into()
     }
 }
 
@@ -75,14 +145,18 @@ fn describe_settings(settings: AccessSettings) -> String {
 }
 
 fn describe_provider(provider: &SignInProvider) -> String {
-    format!("{}, audience {}", provider.issuer, provider.audience)
+    let mut text = format!("{}, audience {}", provider.issuer, provider.audience);
+    if !provider.owner_claims.is_empty() {
+        text += &format!(", owner claims {}", provider.owner_claims.join(" "));
+    }
+    text
 }
 
 fn describe_rule(rule: &SignInRule) -> String {
-    let rights = rule.grant.map_or(rule.role.name(), |grant| grant.name());
+    let rights = Vec::from_iter(rule.kinds.iter().map(|kind| kind.name())).join(" and ");
     let rights = match &rule.team {
         Some(team) => format!("{rights} for team {team}"),
-        None => rights.into(),
+        None => rights,
     };
     let fleets: Vec<_> = rule.fleets.iter().map(|fleet| fleet.as_str()).collect();
     let fleets = if fleets.is_empty() {
@@ -107,12 +181,23 @@ impl ApplyTransaction<'_> {
         command: &IdentityCommand,
     ) -> Result<CommandOutput, CommandError> {
         match command {
-            IdentityCommand::CreateToken(token) => self.apply_create_restricted_token(token),
+            IdentityCommand::CreateToken(token) => {
+                self.apply_create_restricted_token(token, &GrantSet::default())
+            }
+            IdentityCommand::CreateTokenV2 { token, grants } => {
+                self.apply_create_restricted_token(token, grants)
+            }
             IdentityCommand::ExchangeToken {
                 token,
                 identity,
                 admitted_by,
-            } => self.apply_exchange_token(token, identity, admitted_by),
+            } => self.apply_exchange_token(token, &GrantSet::default(), identity, admitted_by),
+            IdentityCommand::ExchangeTokenV2 {
+                token,
+                grants,
+                identity,
+                admitted_by,
+            } => self.apply_exchange_token(token, grants, identity, admitted_by),
             IdentityCommand::DeriveToken {
                 parent,
                 id,
@@ -122,14 +207,47 @@ impl ApplyTransaction<'_> {
             IdentityCommand::RecordTokenUse(uses) => Ok(self.apply_record_token_use(uses)),
             IdentityCommand::SetAccessSettings(settings) => Ok(self.set_access_settings(*settings)),
             IdentityCommand::SetProvider { name, provider } => match provider {
-                Some(provider) => self.set_provider(name, provider),
+                Some(provider) => self.set_provider(name, &Format::migrate(provider.clone())),
                 None => self.remove_provider(name),
             },
             IdentityCommand::SetRule { name, rule } => match rule {
-                Some(rule) => self.set_rule(name, rule),
+                Some(rule) => self.set_rule(name, &Format::migrate(rule.clone())),
                 None => self.remove_rule(name),
             },
+            IdentityCommand::SetProviderV2 { name, provider } => self.set_provider(name, provider),
+            IdentityCommand::SetRuleV2 { name, rule } => self.set_rule(name, rule),
+            IdentityCommand::CombineRules(is_combined) => Ok(self.combine_rules(*is_combined)),
+            IdentityCommand::SignOut {
+                name,
+                identity,
+                revokes_tokens,
+                by,
+            } => self.apply_sign_out(name, identity, *revokes_tokens, by),
+            IdentityCommand::ConfirmRestore => Ok(self.apply_confirm_restore()),
         }
+    }
+
+    /// Leaves the rules of an upgraded group as they were meant.
+    pub(super) fn keep_highest_rule(&mut self) {
+        if !self.state.sign_in_rules.is_empty() {
+            self.state.rule_combination = RuleCombination::Upgraded;
+            self.mark_changed(RecordKey::RuleCombination);
+        }
+    }
+
+    fn combine_rules(&mut self, is_combined: bool) -> CommandOutput {
+        let chosen = RuleCombination::Chosen { is_combined };
+        if self.state.rule_combination == chosen {
+            return CommandOutput::Unchanged;
+        }
+        if self.state.combines_rules() && !is_combined {
+            self.remove_exchanged_tokens(
+                |_, origin| matches!(origin, TokenOrigin::SignIn { rules } if rules.len() > 1),
+            );
+        }
+        self.state.rule_combination = chosen;
+        self.mark_changed(RecordKey::RuleCombination);
+        CommandOutput::Done
     }
 
     fn set_access_settings(&mut self, settings: AccessSettings) -> CommandOutput {

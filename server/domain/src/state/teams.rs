@@ -287,6 +287,7 @@ impl ApplyTransaction<'_> {
         self.state.owners.remove(fleet, &owner);
         self.state.teams.remove(&(fleet.clone(), name.to_owned()));
         self.mark_changed(RecordKey::Team(fleet.clone(), name.into()));
+        self.end_team_grants(fleet, name);
         let text = format!("{by} removed team {name}");
         self.emit(EventKind::TeamChanged, text).team(fleet, name);
         Ok(CommandOutput::Done)
@@ -296,6 +297,7 @@ impl ApplyTransaction<'_> {
     pub(super) fn remove_teams(&mut self, fleet: &FleetName) {
         for name in Vec::from_iter(self.state.teams(fleet).map(|(name, _)| name.clone())) {
             self.state.teams.remove(&(fleet.clone(), name.clone()));
+            self.end_team_grants(fleet, &name);
             self.mark_changed_unique(RecordKey::Team(fleet.clone(), name));
         }
         self.state.changes.remove_fleet(fleet);

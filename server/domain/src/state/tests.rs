@@ -13,6 +13,7 @@ mod node_leave;
 mod node_operations;
 mod properties;
 mod pruning;
+mod rights;
 mod seat_counts;
 mod sharing;
 mod time;

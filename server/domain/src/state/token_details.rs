@@ -1,12 +1,12 @@
 //! Stores what is known about a token besides its role and scope: its identity, grant, creation and
 //! last use.
 
-use std::sync::LazyLock;
+use std::{collections::BTreeSet, sync::LazyLock};
 
 use super::{ApplyTransaction, ClusterState};
 use crate::{
-    CommandError, CommandOutput, IDENTITY_LEVEL, Identity, Millis, NewToken, RecordKey,
-    TokenDetails, TokenId, TokenScope,
+    CommandError, CommandOutput, FleetName, Grant, GrantSet, IDENTITY_LEVEL, Identity, Millis,
+    NewToken, RIGHTS_LEVEL, RecordKey, SingleRole, TokenDetails, TokenId, TokenRecord, TokenScope,
 };
 
 static NO_DETAILS: LazyLock<TokenDetails> = LazyLock::new(TokenDetails::default);
@@ -21,9 +21,38 @@ impl ClusterState {
         stored.unwrap_or_else(|| Identity::of_token(id))
     }
 
+    /// Everything that the token may do. A token that does not exist has no grants.
+    pub fn grants(&self, id: TokenId) -> GrantSet {
+        self.token(id)
+            .map(|token| self.grants_of(token))
+            .unwrap_or_default()
+    }
+
+    pub fn grants_of(&self, token: &TokenRecord) -> GrantSet {
+        let details = self.token_details(token.id);
+        if !details.grants.is_empty() {
+            return details.grants.clone();
+        }
+        let fleets = self
+            .token_scope(token.id)
+            .into_iter()
+            .flat_map(|scope| &scope.fleets);
+        let single = SingleRole {
+            role: token.role,
+            grant: details.grant,
+            fleets: fleets.cloned().collect(),
+            teams: details.teams.clone(),
+        };
+        single.grants()
+    }
+
     pub fn is_bound_to_fleets(&self, id: TokenId) -> bool {
         self.token_scope(id)
             .is_some_and(|scope| !scope.fleets.is_empty())
+    }
+
+    pub fn reads_other_fleets(&self, id: TokenId) -> bool {
+        self.is_bound_to_fleets(id) && !self.is_isolated(id)
     }
 
     /// Whether the token sees nothing of other fleets, by its own choice or by the group's setting.
@@ -37,7 +66,11 @@ impl ApplyTransaction<'_> {
     pub(super) fn apply_create_restricted_token(
         &mut self,
         token: &NewToken,
+        grants: &GrantSet,
     ) -> Result<CommandOutput, CommandError> {
+        for fleet in grants.iter().flat_map(|grant| &grant.fleets) {
+            self.state.ensure_fleet(fleet)?;
+        }
         let created = if token.scope == TokenScope::default() {
             self.apply_create_token(&token.record)?
         } else {
@@ -47,6 +80,7 @@ impl ApplyTransaction<'_> {
             is_isolated: token.is_isolated,
             grant: token.grant,
             teams: token.teams.clone(),
+            grants: grants.clone(),
             ..self.state.token_details(token.record.id).clone()
         };
         self.store_token_details(token.record.id, details);
@@ -84,6 +118,61 @@ impl ApplyTransaction<'_> {
             self.mark_changed_quietly(RecordKey::TokenDetails(id));
         }
         CommandOutput::Done
+    }
+
+    /// Takes a removed team's grants away, so that a later team of that name does not inherit them.
+    /// A grant for all fleets stays in those that still have the team.
+    pub(super) fn end_team_grants(&mut self, fleet: &FleetName, team: &str) {
+        if self.state.meta.feature_level < RIGHTS_LEVEL {
+            return;
+        }
+        let is_ended = |grant: &Grant| {
+            grant.team.as_deref() == Some(team) && grant.covers(Some(fleet.as_str()))
+        };
+        let mut other_fleets = BTreeSet::from_iter(self.state.fleets.keys().cloned());
+        other_fleets.retain(|other| self.state.team(other, team).is_some());
+        let tokens = self
+            .state
+            .tokens()
+            .map(|token| (token.id, self.state.grants_of(token)));
+        let affected = tokens.filter(|(_, grants)| grants.iter().any(is_ended));
+        for (id, grants) in Vec::from_iter(affected) {
+            let remaining = grants.iter().cloned().filter_map(|mut grant| {
+                if !is_ended(&grant) {
+                    return Some(grant);
+                }
+                if grant.fleets.is_empty() {
+                    grant.fleets = other_fleets.clone();
+                }
+                grant.fleets.remove(fleet);
+                (!grant.fleets.is_empty()).then_some(grant)
+            });
+            self.replace_grants(id, remaining.collect());
+        }
+    }
+
+    /// A token that is left without grants ends.
+    fn replace_grants(&mut self, id: TokenId, grants: GrantSet) {
+        if grants.is_empty() {
+            return self.remove_token(id);
+        }
+        let Some(record) = self.state.token(id).cloned() else {
+            return;
+        };
+        let limits = self.state.token_scope(id).cloned().unwrap_or_default();
+        let token = NewToken::with_grants(record, limits, &grants);
+        let details = TokenDetails {
+            is_isolated: true,
+            grant: token.grant,
+            teams: token.teams,
+            grants,
+            ..self.state.token_details(id).clone()
+        };
+        self.state.tokens.insert(id, token.record);
+        self.mark_changed(RecordKey::Token(id));
+        self.state.token_scopes.insert(id, token.scope);
+        self.mark_changed(RecordKey::TokenScope(id));
+        self.store_token_details(id, details);
     }
 
     pub(super) fn store_token_details(&mut self, id: TokenId, details: TokenDetails) {

@@ -61,16 +61,8 @@ impl ApplyTransaction<'_> {
             .tokens
             .get(&id)
             .ok_or(CommandError::NoSuchToken)?;
-        // An admin of some fleets cannot create tokens, and so cannot replace the last admin.
-        let counts_bound_admins = self.state.meta.feature_level < IDENTITY_LEVEL;
-        let others = self.state.tokens.values().filter(|other| {
-            other.role == TokenRole::Admin
-                && other.id != id
-                && other.expires_ms.is_none()
-                && (counts_bound_admins || !self.state.is_bound_to_fleets(other.id))
-        });
-        if token.role == TokenRole::Admin && others.count() == 0 {
-            return Err(CommandError::LastAdminToken);
+        if token.role == TokenRole::Admin {
+            self.ensure_other_admin(&[id])?;
         }
         let name = token.name.clone();
         self.remove_token(id);
@@ -80,6 +72,22 @@ impl ApplyTransaction<'_> {
             format!("{by} revoked the token {name}"),
         );
         Ok(CommandOutput::Done)
+    }
+
+    /// Fails unless an admin's token without expiry would remain after these are revoked.
+    pub(super) fn ensure_other_admin(&self, revoked: &[TokenId]) -> Result<(), CommandError> {
+        // An admin of some fleets cannot create tokens, and so cannot replace the last admin.
+        let counts_bound_admins = self.state.meta.feature_level < IDENTITY_LEVEL;
+        let has_other = self.state.tokens.values().any(|other| {
+            other.role == TokenRole::Admin
+                && other.expires_ms.is_none()
+                && (counts_bound_admins || !self.state.is_bound_to_fleets(other.id))
+                && !revoked.contains(&other.id)
+        });
+        if !has_other {
+            return Err(CommandError::LastAdminToken);
+        }
+        Ok(())
     }
 
     pub(super) fn apply_create_join_token(

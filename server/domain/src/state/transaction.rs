@@ -7,7 +7,7 @@ use uuid::Uuid;
 use super::{ClusterState, legacy::LegacyOptions};
 use crate::{
     ApplyOutcome, ClusterEvent, CommandError, CommandOutput, EventKind, FleetName, LogEntry,
-    Millis, NodeRecord, RecordKey, TokenId, WatchTopic, topic::TopicSet,
+    Millis, NodeRecord, RecordKey, ServedChange, TokenId, WatchTopic, topic::TopicSet,
 };
 
 /// Maximum number of events retained for the history and for resuming event streams.
@@ -34,6 +34,8 @@ pub(super) struct ApplyTransaction<'a> {
     pub(super) caller: Option<TokenId>,
     /// An admin's reason for overriding an enforced policy.
     pub(super) override_reason: Option<String>,
+    /// The changes that this entry has put into service.
+    pub(super) served: Vec<(FleetName, ServedChange)>,
     pub(super) legacy: LegacyOptions,
 }
 
@@ -53,6 +55,7 @@ impl<'a> ApplyTransaction<'a> {
             caller: None,
             legacy: LegacyOptions::default(),
             override_reason: None,
+            served: Vec::new(),
         };
         tx.advance_clock(&entry.command);
         tx

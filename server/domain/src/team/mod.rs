@@ -118,14 +118,12 @@ impl TeamMemberships {
         self.0.is_empty()
     }
 
-    pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.0.keys().map(String::as_str)
+    pub fn iter(&self) -> impl Iterator<Item = (&String, &BTreeSet<FleetName>)> {
+        self.0.iter()
     }
 
-    pub fn includes(&self, fleet: &FleetName, team: &str) -> bool {
-        self.0
-            .get(team)
-            .is_some_and(|fleets| fleets.is_empty() || fleets.contains(fleet))
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str)
     }
 }
 
@@ -171,17 +169,5 @@ mod tests {
             let url = format!("http://{name}:{port}");
             assert_eq!(orders().may_reach_url(&url), may_reach, "{url}");
         }
-    }
-
-    #[test]
-    fn memberships_do_not_lend_each_other_their_fleets() {
-        let fleet = |name: &str| name.parse::<FleetName>().expect("a name");
-        let mut memberships = TeamMemberships::default();
-        memberships.add("orders", [fleet("staging")].into());
-        memberships.add("billing", [fleet("prod")].into());
-        assert!(memberships.includes(&fleet("staging"), "orders"));
-        assert!(!memberships.includes(&fleet("prod"), "orders"));
-        memberships.add("orders", BTreeSet::new());
-        assert!(memberships.includes(&fleet("prod"), "orders"));
     }
 }

@@ -38,6 +38,7 @@ use crate::{
     incidents::IncidentView,
     licensing::LicenseService,
     nodes::NodeServiceContext,
+    restore_review,
     settings::ManagerConfig,
     trust::CredentialStore,
 };
@@ -89,6 +90,7 @@ pub fn all_alarms(context: &AlarmContext, view: &StateView) -> Vec<ActiveAlarm> 
     let state: &ClusterState = &view.state;
     let alarms = [
         backups::alarm(&context.settings, state),
+        restore_review::alarm(state),
         epoch::alarm(
             &context.group,
             &context.gossip,

@@ -14,10 +14,11 @@ mod reference_tests;
 mod snapshot;
 mod user;
 
-use std::{ffi::OsString, path::PathBuf, process::ExitCode};
+use std::{path::PathBuf, process::ExitCode};
 
 use clap::{
-    CommandFactory, FromArgMatches, Parser, Subcommand, error::ErrorKind, parser::ValueSource,
+    ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand, error::ErrorKind,
+    parser::ValueSource,
 };
 use krakend_cli::{
     ClientOptions,
@@ -74,15 +75,22 @@ fn hide_setting_in_short_help(argument: clap::Arg) -> clap::Arg {
 impl CliArguments {
     /// Parses the command line. Prints a message and exits the process if it is invalid.
     pub fn from_command_line() -> Self {
-        Self::parse_args(std::env::args_os()).unwrap_or_else(|error| {
-            std::process::exit(console::print_usage(&error, EXIT_USAGE).into())
-        })
+        let matches = command_line::parse_for_caller(Self::command(), std::env::args_os());
+        matches
+            .and_then(Self::from_matches)
+            .unwrap_or_else(|error| {
+                std::process::exit(console::print_usage(&error, EXIT_USAGE).into())
+            })
+    }
+
+    #[cfg(test)]
+    fn parse_args(line: impl IntoIterator<Item = std::ffi::OsString>) -> Result<Self, clap::Error> {
+        Self::from_matches(command_line::parse(Self::command(), line)?)
     }
 
     /// Flags that configure a manager make no sense with a subcommand, so they are rejected rather than ignored. The same
     /// settings are allowed in the environment, because commands run inside a container inherit them.
-    fn parse_args(line: impl IntoIterator<Item = OsString>) -> Result<Self, clap::Error> {
-        let matches = command_line::parse(Self::command(), line)?;
+    fn from_matches(matches: ArgMatches) -> Result<Self, clap::Error> {
         let mut definition = Self::command();
         if let Some(command) = matches.subcommand_name() {
             let server_flag = definition.get_arguments().find(|it| {
@@ -162,14 +170,18 @@ async fn run_async(command: CliCommand, options: &ClientOptions) -> anyhow::Resu
         CliCommand::License(LicenseCommand::Installed(command)) => {
             command.run(&client()?, output).await
         }
-        CliCommand::Snapshot(SnapshotCommand::Save(save)) => save.run(&client()?, output).await,
-        CliCommand::Snapshot(SnapshotCommand::Inspect { file }) => snapshot::inspect(&file, output),
+        CliCommand::Snapshot(SnapshotCommand::Remote(command)) => {
+            command.run(&client()?, output).await
+        }
+        CliCommand::Snapshot(SnapshotCommand::Inspect { backup }) => {
+            snapshot::inspect(&backup, output)
+        }
         CliCommand::Snapshot(SnapshotCommand::Restore {
-            file,
+            backup,
             data_dir_args,
             epoch,
             statistics,
-        }) => snapshot::restore(&file, epoch, statistics.choice(), &data_dir_args, output).await,
+        }) => snapshot::restore(&backup, epoch, statistics.choice(), &data_dir_args, output).await,
         CliCommand::Recover(recover) => recover.run(output).await,
         CliCommand::HttpsCa(command) => command.run().await,
         CliCommand::KubernetesSecret(command) => command.run(output).await,
@@ -179,6 +191,8 @@ async fn run_async(command: CliCommand, options: &ClientOptions) -> anyhow::Resu
 
 #[cfg(test)]
 mod tests {
+    use std::ffi::OsString;
+
     use super::*;
 
     fn parse(line: &str) -> Result<CliArguments, clap::Error> {

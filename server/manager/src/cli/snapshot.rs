@@ -1,17 +1,20 @@
 //! The backup commands that work on files: `snapshot inspect` and `snapshot restore`.
 
-use std::path::{Path, PathBuf};
+use std::{
+    fs::File,
+    path::{Path, PathBuf},
+};
 
-use anyhow::bail;
+use anyhow::{Context as _, bail};
 use clap::Subcommand;
 use krakend_cli::{
     OutputFormat,
-    snapshot::{SaveCommand, metadata_json},
+    snapshot::{RemoteSnapshotCommand, metadata_json},
     stdio::StdioTempFile,
     tables::table,
 };
 use krakend_domain::Digest;
-use krakend_raft::{BackupContents, RestoreOptions, StatisticsChoice, read_backup};
+use krakend_raft::{BackupContents, RestoreOptions, StatisticsChoice, decrypt_backup, read_backup};
 use serde_json::json;
 
 use super::{offline, user};
@@ -20,16 +23,16 @@ use crate::clock;
 #[derive(Subcommand)]
 pub enum SnapshotCommand {
     #[command(flatten)]
-    Save(SaveCommand),
+    Remote(RemoteSnapshotCommand),
     /// Verify a backup and show its contents; needs no running manager
     Inspect {
-        /// Backup file; `-` reads standard input
-        file: PathBuf,
+        #[command(flatten)]
+        backup: BackupArgs,
     },
     /// Restore a backup into an empty data directory, as a single-member group; needs no running manager
     Restore {
-        /// Backup file; `-` reads standard input
-        file: PathBuf,
+        #[command(flatten)]
+        backup: BackupArgs,
         #[command(flatten)]
         data_dir_args: offline::DataDirArgs,
         /// Epoch of the new group; nodes accept the group only if this is higher than any epoch that they have seen [default: the
@@ -41,18 +44,46 @@ pub enum SnapshotCommand {
     },
 }
 
-/// Verifies a backup and prints what is in it.
-pub fn inspect(file: &Path, output: OutputFormat) -> anyhow::Result<()> {
-    // The statistics are counted without being loaded, so that any backup fits into memory.
-    print_contents(&read(file, StatisticsChoice::Drop)?, file, output)
+#[derive(clap::Args)]
+pub struct BackupArgs {
+    /// Backup file; `-` reads standard input
+    file: PathBuf,
+    /// File with the age key of an encrypted backup; `-` reads standard input
+    #[arg(long, value_name = "FILE")]
+    identity: Option<PathBuf>,
 }
 
-fn read(file: &Path, statistics: StatisticsChoice) -> anyhow::Result<BackupContents> {
-    if !krakend_settings::is_stdio(file) {
-        return Ok(read_backup(file, statistics)?);
+/// Verifies a backup and prints what is in it.
+pub fn inspect(backup: &BackupArgs, output: OutputFormat) -> anyhow::Result<()> {
+    // The statistics are counted without being loaded, so that any backup fits into memory.
+    print_contents(&read(backup, StatisticsChoice::Drop)?, &backup.file, output)
+}
+
+fn read(backup: &BackupArgs, statistics: StatisticsChoice) -> anyhow::Result<BackupContents> {
+    let BackupArgs { file, identity } = backup;
+    let is_piped = krakend_settings::is_stdio(file);
+    if is_piped && identity.as_deref().is_some_and(krakend_settings::is_stdio) {
+        bail!("the backup and its key cannot both come from standard input");
     }
-    let temp_file = StdioTempFile::from_stdin()?;
-    read_backup(&temp_file.path(), statistics).map_err(|error| temp_file.replace_path_in(&error))
+    let piped = is_piped.then(StdioTempFile::from_stdin).transpose()?;
+    let path = piped.as_ref().map_or(file.clone(), StdioTempFile::path);
+    let Some(identity) = identity else {
+        return read_backup(&path, statistics).map_err(|error| match &piped {
+            Some(piped) => piped.replace_path_in(&error),
+            None => error.into(),
+        });
+    };
+    let keys = if krakend_settings::is_stdio(identity) {
+        Path::new("/dev/stdin")
+    } else {
+        identity
+    };
+    let keys = krakend_settings::read_text(keys)
+        .with_context(|| format!("reading {}", identity.display()))?;
+    let encrypted = File::open(&path).with_context(|| format!("opening {}", file.display()))?;
+    let mut plain = StdioTempFile::new()?;
+    decrypt_backup(encrypted, &keys, plain.file())?;
+    read_backup(&plain.path(), statistics).context("reading the decrypted backup")
 }
 
 fn print_contents(
@@ -115,7 +146,7 @@ fn backup_kinds(
 
 /// Restores a backup into an empty data directory.
 pub async fn restore(
-    file: &Path,
+    backup: &BackupArgs,
     epoch: Option<u64>,
     statistics: StatisticsChoice,
     location: &offline::DataDirArgs,
@@ -126,14 +157,14 @@ pub async fn restore(
     if location.data_dir.is_none() && location.settings.is_none() && !has_variable {
         bail!("name the data directory with --data-dir, or the manager's settings with --settings");
     }
-    let contents = read(file, statistics)?;
+    let contents = read(backup, statistics)?;
     let options = RestoreOptions {
         node: settings.manager_node(),
         epoch,
         user: user::name(),
         now_ms: clock::now_ms(),
     };
-    let restore = krakend_raft::restore(contents, file, &settings.data_dir, options);
+    let restore = krakend_raft::restore(contents, &backup.file, &settings.data_dir, options);
     let new_group = super::ownership::preserving_owner(&settings.data_dir, restore).await??;
     offline::print_result("restored", &new_group, &settings, output)
 }

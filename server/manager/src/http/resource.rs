@@ -24,7 +24,7 @@ use super::{
     read::{ReadOptions, linearizable, read_state},
     write::{self, CommittedWrite},
 };
-use crate::publishing::require_fleet;
+use crate::{propose::Precondition, publishing::require_fleet};
 
 /// The HTTP API's view of a [`ResourceKey`].
 struct ResourceAddress<'k> {
@@ -43,6 +43,7 @@ impl<'k> ResourceAddress<'k> {
         use WatchTopic::{Clock, Fleets, Incidents, License, Nodes, Tokens, Versions};
         let (noun, fleet, name, topics): (_, _, _, &[WatchTopic]) = match resource {
             Key::AccessSettings             => ("access settings",  None,        None,       &[Tokens]),
+            Key::RuleCombination            => ("rule combination", None,        None,       &[Tokens]),
             Key::SignInProvider(name)       => ("sign-in provider", None,        Some(name), &[Tokens]),
             Key::SignInRule(name)           => ("sign-in rule",     None,        Some(name), &[Tokens]),
             Key::Destination(name)          => ("destination",      None,        Some(name), &[Incidents]),
@@ -139,6 +140,8 @@ pub struct WriteRequest {
     pub api: Arc<ApiContext>,
     pub caller: ApiCaller,
     pub headers: HeaderMap,
+    /// The revision on which the handler has based a decision.
+    pub based_on: Option<Precondition>,
 }
 
 impl FromRequestParts<Arc<ApiContext>> for WriteRequest {
@@ -152,6 +155,7 @@ impl FromRequestParts<Arc<ApiContext>> for WriteRequest {
             api: api.clone(),
             caller: ApiCaller::from_request_parts(parts, api).await?,
             headers: parts.headers.clone(),
+            based_on: None,
         })
     }
 }
@@ -206,10 +210,12 @@ impl WriteRequest {
             api,
             caller,
             headers,
+            based_on,
         } = self;
         let parts = fingerprint(method, &resource, body);
         let parts = Vec::from_iter(parts.iter().map(Vec::as_slice));
         let precondition = read_precondition(api, headers, resource).await?;
+        let precondition = precondition.or(based_on.clone());
         Ok(write::submit_if(api, caller, headers, &parts, precondition, command).await?)
     }
 }

@@ -5,32 +5,81 @@ use std::collections::BTreeMap;
 use krakend_alerting::SILENCE_TIMEOUT_MS;
 use krakend_api as api;
 use krakend_domain::{
-    ClusterEvent, ClusterState, EventKind, FileDrift, GatewayKind, Identity, LatencySketch,
+    ClusterEvent, ClusterState, EventKind, FileDrift, GatewayKind, Grant, Identity, LatencySketch,
     LicenseClaims, LicenseState, LicenseStatus, NodeRecord, NodeState, SampleSummary, TokenGrant,
     TokenOrigin, TokenRole, VersionRecord, VersionStatus,
 };
 
-use super::{ApiContext, auth::caller::ApiCaller};
+use super::{
+    ApiContext,
+    auth::{
+        caller::ApiCaller,
+        permission::{Permission, grant_has},
+    },
+};
 use crate::clock::rfc3339;
 
 pub fn session(caller: &ApiCaller) -> api::Session {
+    let highest = caller.grants.single_role();
     api::Session {
         name: caller.name.clone(),
-        role: role(caller.role),
+        role: role(highest.role),
         expires_at: caller.expires_ms.map(rfc3339),
-        grant: caller.details.grant.map(grant),
-        fleets: caller.fleets().iter().map(ToString::to_string).collect(),
-        isolated: caller.is_isolated,
-        teams: caller.details.teams.names().map(Into::into).collect(),
-        account: match &caller.details.identity {
-            Some(Identity::Account { issuer, subject }) => Some(format!("{issuer} {subject}")),
-            _ => None,
-        },
+        grant: highest.grant.map(grant),
+        fleets: highest.fleets.iter().map(ToString::to_string).collect(),
+        isolated: !caller.sees(None),
+        teams: highest.teams.names().map(Into::into).collect(),
+        account: caller.details.identity.as_ref().and_then(account),
         sign_in_rules: match &caller.details.origin {
             TokenOrigin::SignIn { rules } => rules.iter().cloned().collect(),
             TokenOrigin::Static | TokenOrigin::Login { .. } => Vec::new(),
         },
+        grants: caller.grants.iter().map(scoped_grant).collect(),
+        permissions: permissions(caller),
     }
+}
+
+pub fn account(identity: &Identity) -> Option<String> {
+    match identity {
+        Identity::Account { issuer, subject } => Some(format!("{issuer} {subject}")),
+        Identity::Token { .. } => None,
+    }
+}
+
+pub fn scoped_grant(grant: &Grant) -> api::ScopedGrant {
+    api::ScopedGrant {
+        kind: grant.kind.name().into(),
+        team: grant.team.clone(),
+        fleets: grant.fleets.iter().map(ToString::to_string).collect(),
+    }
+}
+
+fn permissions(caller: &ApiCaller) -> Vec<api::HeldPermission> {
+    let mut all = Vec::new();
+    for permission in Permission::ALL {
+        for grant in caller
+            .grants
+            .iter()
+            .filter(|grant| grant_has(grant, permission))
+        {
+            let api::ScopedGrant { team, fleets, .. } = scoped_grant(grant);
+            let mut held = api::HeldPermission {
+                permission: permission.name().into(),
+                team,
+                fleets,
+            };
+            if permission == Permission::Read {
+                held.team = None;
+                if caller.reads_other_fleets {
+                    held.fleets.clear();
+                }
+            }
+            if !all.contains(&held) {
+                all.push(held);
+            }
+        }
+    }
+    all
 }
 
 pub fn grant(grant: TokenGrant) -> api::Grant {

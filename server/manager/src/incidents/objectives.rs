@@ -2,7 +2,7 @@
 
 use krakend_alerting::{BudgetUse, ConfigurationOutline, ObjectiveBudget};
 use krakend_api as api;
-use krakend_domain::{BadResponse, Objective, PolicyError};
+use krakend_domain::{BadResponse, ClusterState, FleetName, LabelMatchers, Objective, PolicyError};
 
 use super::labels::{InvalidLabelError, parse_labels};
 use crate::clock::rfc3339;
@@ -118,4 +118,45 @@ pub fn unmatched_patterns(
         !endpoints.any(|endpoint| pattern.matches(&endpoint.method, &endpoint.path))
     });
     unmatched.map(ToString::to_string).collect()
+}
+
+/// The team that owns all of an objective's endpoints, unless its label names another.
+pub fn owning_team<'s>(
+    state: &'s ClusterState,
+    fleet: &'s FleetName,
+    objective: &Objective,
+) -> Option<&'s str> {
+    let team = state.team_of_objective(fleet, objective)?;
+    let label = objective.labels.get("team");
+    label.is_none_or(|label| label == team).then_some(team)
+}
+
+/// A label by which a team's objective would reach a destination that is not limited to that team.
+/// The labels that the stored objective has already do not count.
+pub fn label_that_pages_others(
+    state: &ClusterState,
+    fleet: &FleetName,
+    name: &str,
+    objective: &Objective,
+) -> Option<String> {
+    let mut added = objective.labels.clone();
+    added.remove("team");
+    match state.objective(fleet, name) {
+        Some(stored) => added.retain(|label, value| stored.labels.get(label) != Some(value)),
+        None => drop(added.insert("objective".into(), name.into())),
+    }
+    let routings = state
+        .destinations()
+        .filter_map(|(name, _)| state.destination_routing(name));
+    // A destination that names a team gets this objective's incidents only if that is its own.
+    let foreign = routings.filter(|routing| {
+        routing
+            .matchers
+            .team()
+            .is_none_or(|team| team.ends_with('*'))
+    });
+    let mut matchers = foreign.flat_map(|routing| routing.matchers.0);
+    let (label, _) =
+        matchers.find(|matcher| LabelMatchers([matcher.clone()].into()).matches(&added))?;
+    Some(label)
 }

@@ -135,6 +135,10 @@ pub struct PartialSettings {
     /// Number of backups to retain; the oldest are deleted [default: 24]
     #[arg(long, value_name = "NUMBER")]
     pub backup_keep: Option<usize>,
+    /// Public key from `age-keygen` to which scheduled backups are encrypted; can be repeated [default: they are not encrypted]
+    #[arg(long, value_name = "KEY")]
+    #[serde(deserialize_with = "texts")]
+    pub backup_recipients: Option<Vec<String>>,
     /// Size limit of a configuration, in bytes [default: 16777216, which is 16 MiB, the maximum]
     #[arg(long, value_name = "BYTES")]
     pub max_document_bytes: Option<usize>,
@@ -243,6 +247,7 @@ impl PartialSettings {
             backup_dir: self.backup_dir.or(other.backup_dir),
             backup_every: self.backup_every.or(other.backup_every),
             backup_keep: self.backup_keep.or(other.backup_keep),
+            backup_recipients: self.backup_recipients.or(other.backup_recipients),
             max_document_bytes: self.max_document_bytes.or(other.max_document_bytes),
             disk_reserve_bytes: self.disk_reserve_bytes.or(other.disk_reserve_bytes),
             raft_snapshot_threshold_bytes: (self.raft_snapshot_threshold_bytes)

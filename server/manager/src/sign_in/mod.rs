@@ -5,6 +5,7 @@
 
 mod claims;
 mod code_flow;
+mod combination;
 mod error;
 mod issuer;
 mod rules;
@@ -15,8 +16,11 @@ mod verification;
 
 pub use claims::Claims;
 pub use code_flow::{CodeFlow, FlowSecrets};
+pub use combination::{RuleMode, missing_grants, outranked_rules};
 pub use error::SignInError;
 pub use issuer::IssuerCache;
 pub use rules::{Admission, admit};
-pub use validation::{CALLBACK_PATH, InvalidSignInError, rights, validate_provider, validate_rule};
+pub use validation::{
+    CALLBACK_PATH, InvalidSignInError, parse_kind, released_kind, validate_provider, validate_rule,
+};
 pub use verification::verify_workload;

@@ -1,13 +1,11 @@
 //! Decides what a verified identity may do.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
 
-use krakend_domain::{
-    FleetName, Identity, SignInProvider, SignInRule, TeamMemberships, TokenGrant, TokenRole,
-};
+use krakend_domain::{GrantSet, Identity, SignInProvider, SignInRule};
 
 use super::{
-    Claims, SignInError,
+    Claims, RuleMode, SignInError,
     claims::{ACCESS_TOKEN_TYPE, DOMAIN_VERIFIED_CLAIM},
 };
 
@@ -19,7 +17,7 @@ const MAX_SHOWN_VALUES: usize = 8;
 
 /// The claims that say whose a workload is. Public issuers sign for everybody, so a branch or an
 /// environment alone would admit strangers.
-pub const OWNER_CLAIMS: [&str; 12] = [
+pub const OWNER_CLAIMS: [&str; 16] = [
     "sub",
     // GitHub Actions
     "repository_id",
@@ -31,6 +29,12 @@ pub const OWNER_CLAIMS: [&str; 12] = [
     "project_path",
     "namespace_id",
     "namespace_path",
+    // Bitbucket Pipelines
+    "repositoryUuid",
+    "workspaceUuid",
+    // CircleCI
+    "oidc.circleci.com/project-id",
+    "oidc.circleci.com/org-id",
     // Kubernetes
     "kubernetes.io.namespace",
     "kubernetes.io.serviceaccount.uid",
@@ -39,7 +43,7 @@ pub const OWNER_CLAIMS: [&str; 12] = [
 ];
 
 /// The claims that every account at a provider has or can choose, and that therefore select nobody.
-const COMMON_CLAIMS: [&str; 14] = [
+pub const COMMON_CLAIMS: [&str; 14] = [
     "iss",
     "aud",
     "azp",
@@ -62,12 +66,9 @@ pub struct Admission {
     /// A person's name, or the name of a workload's rule, which stays the same from run to run.
     pub name: String,
     pub identity: Identity,
-    pub role: TokenRole,
-    pub grant: Option<TokenGrant>,
-    /// Empty means all.
-    pub fleets: BTreeSet<FleetName>,
-    pub teams: TeamMemberships,
+    pub grants: GrantSet,
     pub ttl: Duration,
+    /// A change of one of these rules ends the token.
     pub rules: Vec<String>,
 }
 
@@ -80,7 +81,7 @@ pub fn binds_owner(rule: &SignInRule, provider: &SignInProvider) -> bool {
         }
         let identifies = match provider.browser {
             Some(_) => !COMMON_CLAIMS.contains(&claim.as_str()),
-            None => OWNER_CLAIMS.contains(&claim.as_str()),
+            None => OWNER_CLAIMS.contains(&claim.as_str()) || provider.owner_claims.contains(claim),
         };
         identifies && !values.iter().any(|value| value.ends_with('*'))
     })
@@ -118,27 +119,13 @@ fn matches(rule: &SignInRule, claims: &Claims) -> bool {
     })
 }
 
-/// Orders rules by what they allow.
-fn rank(rule: &SignInRule) -> u8 {
-    let is_for_team = rule.team.is_some();
-    match (rule.grant, rule.role) {
-        (None, TokenRole::Viewer) => 0,
-        (Some(TokenGrant::Check), _) if is_for_team => 1,
-        (Some(TokenGrant::Check), _) => 2,
-        (Some(TokenGrant::Publish), _) if is_for_team => 3,
-        (Some(TokenGrant::Publish), _) => 4,
-        (None, TokenRole::Operator) => 5,
-        (None, TokenRole::Admin) => 6,
-    }
-}
-
-/// Applies a provider's rules. A token has one role, so the matching rules with the highest role
-/// count, and their fleets and teams add up.
+/// Applies a provider's rules.
 pub fn admit<'r>(
     provider_name: &str,
     provider: &SignInProvider,
     rules: impl Iterator<Item = (&'r String, &'r SignInRule)>,
     claims: &Claims,
+    mode: RuleMode,
 ) -> Result<Admission, SignInError> {
     // The provider may have changed its kind since a rule was validated.
     let rules: Vec<_> = rules
@@ -146,9 +133,10 @@ pub fn admit<'r>(
         .collect();
     let mut matching = rules.clone();
     matching.retain(|(_, rule)| matches(rule, claims));
-    let highest = matching.iter().map(|(_, rule)| rank(rule)).max();
-    matching.retain(|(_, rule)| Some(rank(rule)) == highest);
-    let Some((rule_name, rule)) = matching.first() else {
+    let counted = mode.counted(&matching);
+    // A workload is named after the first of its highest rules, whether or not the others count.
+    let rank = |rule: &SignInRule| rule.grants().map(|grant| grant.rank()).max();
+    let Some((rule_name, _)) = counted.iter().min_by_key(|(_, rule)| Reverse(rank(rule))) else {
         let compared = rules.iter().flat_map(|(_, rule)| rule.claims.keys());
         return Err(refusal(
             provider_name,
@@ -162,36 +150,24 @@ pub fn admit<'r>(
         None => (String::clone(rule_name), WORKLOAD_TTL),
     };
     let ttl_of = |rule: &SignInRule| rule.ttl_s.map_or(default_ttl, Duration::from_secs);
-    let mut fleets = BTreeSet::new();
-    if matching.iter().all(|(_, rule)| !rule.fleets.is_empty()) {
-        fleets.extend(
-            matching
-                .iter()
-                .flat_map(|(_, rule)| rule.fleets.iter().cloned()),
-        );
-    }
-    let mut teams = TeamMemberships::default();
-    for (_, rule) in &matching {
-        if let Some(team) = &rule.team {
-            teams.add(team, rule.fleets.clone());
-        }
-    }
+    let recorded = if mode == RuleMode::Highest {
+        &counted
+    } else {
+        &matching
+    };
     Ok(Admission {
-        teams,
         name,
         identity: Identity::Account {
             issuer: provider.issuer.clone(),
             subject: claims.first("sub").unwrap_or_default(),
         },
-        role: rule.role,
-        grant: rule.grant,
-        fleets,
-        ttl: matching
+        grants: counted.iter().flat_map(|(_, rule)| rule.grants()).collect(),
+        ttl: counted
             .iter()
             .map(|(_, rule)| ttl_of(rule))
             .min()
             .unwrap_or(default_ttl),
-        rules: matching
+        rules: recorded
             .iter()
             .map(|(name, _)| String::clone(name))
             .collect(),

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use krakend_domain::{SignInProvider, TokenGrant, TokenRole};
+use krakend_domain::{SignInProvider, SignInRule, TokenGrant};
 use serde_json::{Value, from_value, json};
 
 use super::*;
@@ -23,10 +23,7 @@ pub(super) fn for_workloads() -> SignInProvider {
     provider(json!({"issuer": "https://ci.example.com", "audience": "gateways"})).expect("valid")
 }
 
-fn rule(
-    provider: &SignInProvider,
-    mut settings: Value,
-) -> Result<krakend_domain::SignInRule, InvalidSignInError> {
+fn rule(provider: &SignInProvider, mut settings: Value) -> Result<SignInRule, InvalidSignInError> {
     settings["provider"] = json!("company");
     validate_rule(from_value(settings).expect("a rule's settings"), provider)
 }
@@ -48,16 +45,25 @@ pub(super) fn admit_claims(
     rules: &Value,
     claims: &Claims,
 ) -> Result<Admission, SignInError> {
+    admit(
+        "company",
+        provider,
+        parse_rules(provider, rules).iter(),
+        claims,
+        RuleMode::Highest,
+    )
+}
+
+fn parse_rules(provider: &SignInProvider, rules: &Value) -> BTreeMap<String, SignInRule> {
     let rules = rules.as_object().expect("rules by name").iter();
-    let rules: BTreeMap<_, _> = rules
+    rules
         .map(|(name, settings)| {
             (
                 name.clone(),
                 rule(provider, settings.clone()).expect("valid"),
             )
         })
-        .collect();
-    admit("company", provider, rules.iter(), claims)
+        .collect()
 }
 
 #[test]
@@ -131,7 +137,7 @@ fn a_workload_matches_every_claim_and_is_named_after_its_rule() {
     let admitted = |claims| {
         admit_by(&for_workloads(), &rules, claims)
             .ok()
-            .map(|admission| (admission.name, admission.grant))
+            .map(|admission| (admission.name, admission.grants.single_role().grant))
     };
     let job = |project, branch| json!({"sub": "job", "project_id": project, "ref_protected": "true", "ref": branch});
     assert_eq!(
@@ -156,13 +162,7 @@ fn the_highest_role_holds_only_in_the_fleets_of_its_rules() {
     });
     let claims = json!({"sub": "7", "preferred_username": "maria", "groups": ["staff", "orders", "billing"]});
     let admission = admit_by(&for_people(), &rules, claims).expect("admitted");
-    let fleets: Vec<_> = admission
-        .fleets
-        .iter()
-        .map(|fleet| fleet.as_str())
-        .collect();
-    assert_eq!(fleets, ["pay", "shop"]);
-    assert_eq!(admission.role, TokenRole::Operator);
+    assert_eq!(admission.grants.to_string(), "operator in pay, shop");
     assert_eq!(admission.ttl, Duration::from_secs(60));
     assert_eq!(admission.name, "maria");
 }
@@ -209,11 +209,14 @@ fn teams_add_up_and_give_way_to_a_rule_without_one() {
         admit_by(&for_people(), &rules, json!({"sub": "1", "groups": groups})).expect("admitted")
     };
     let member = admitted(json!(["staff", "orders", "billing"]));
-    assert_eq!(member.grant, Some(TokenGrant::Publish));
-    let production = "production".parse().expect("a name");
-    assert!(member.teams.includes(&production, "billing"));
-    assert!(!member.teams.includes(&production, "orders"));
-    assert!(admitted(json!(["orders", "platform"])).teams.is_empty());
+    assert_eq!(
+        member.grants.to_string(),
+        "publish for team billing in production; publish for team orders in staging"
+    );
+    assert_eq!(
+        admitted(json!(["orders", "platform"])).grants.to_string(),
+        "publish in all fleets"
+    );
     let with_role = json!({"claims": {"groups": "orders"}, "team": "orders", "role": "operator"});
     assert!(rule(&for_people(), with_role).is_err());
 }
@@ -251,4 +254,77 @@ fn a_verified_domain_vouches_for_an_address_only_in_a_rule_that_names_it() {
     let for_any_address = admin(json!({"email": "maria*", "xms_edov": true}));
     let rejected = rule(&for_people(), for_any_address);
     assert!(matches!(rejected, Err(InvalidSignInError::NoGroup)));
+}
+
+#[test]
+fn no_rule_takes_rights_away_once_they_add_up_and_the_preview_names_who_gains() {
+    let rules = parse_rules(
+        &for_people(),
+        &json!({
+            "staff": {"claims": {"groups": "staff"}, "role": "viewer"},
+            "lab": {"claims": {"groups": "lab"}, "role": "viewer", "fleets": ["staging"]},
+            "staging": {"claims": {"groups": "ops"}, "role": "operator", "fleets": ["staging"]},
+            "orders": {"claims": {"groups": "orders"}, "grants": ["member", "Review"], "team": "orders"},
+        }),
+    );
+    let claims = to_claims(json!({"sub": "7", "groups": ["staff", "ops", "orders"]}));
+    let admitted =
+        |mode| admit("company", &for_people(), rules.iter(), &claims, mode).expect("admitted");
+    let highest = "operator in staging; member for team orders in all fleets; review for team orders in all fleets";
+    assert_eq!(
+        admitted(RuleMode::Combined).grants.to_string(),
+        format!("viewer in all fleets; {highest}")
+    );
+    let upgraded = admitted(RuleMode::HighestWithPreview);
+    assert_eq!(upgraded.grants.to_string(), highest);
+    assert_eq!(upgraded.rules, ["orders", "staff", "staging"]);
+
+    let outranked = outranked_rules(&Vec::from_iter(&rules));
+    assert_eq!(outranked.len(), 1, "{outranked:?}");
+    assert_eq!(outranked[0].name, "staff");
+    assert_eq!(outranked[0].outranked_by, ["staging"]);
+}
+
+#[test]
+fn a_grant_is_rejected_with_a_team_that_it_cannot_have_or_without_one_that_it_needs() {
+    for (mut settings, expected) in [
+        (json!({"grants": ["member"]}), "needs a team"),
+        (
+            json!({"grants": ["audit"], "team": "orders"}),
+            "goes with a grant",
+        ),
+        (json!({"grants": ["approver"]}), "there is no grant"),
+        (
+            json!({"grants": ["review"], "role": "viewer"}),
+            "give either",
+        ),
+    ] {
+        settings["claims"] = json!({"groups": "staff"});
+        let error = rule(&for_people(), settings)
+            .expect_err(expected)
+            .to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn a_provider_can_name_the_claims_that_say_whose_a_workload_is() {
+    let with_claim = |claim| {
+        provider(
+            json!({"issuer": "https://ci.example.com", "audience": "a", "owner_claims": [claim]}),
+        )
+    };
+    let of_claim = |claim: &str| json!({"claims": {claim: "7"}, "grant": "publish"});
+    assert!(rule(&for_workloads(), of_claim("pipeline_id")).is_err());
+    assert!(
+        rule(
+            &with_claim("pipeline_id").expect("valid"),
+            of_claim("pipeline_id")
+        )
+        .is_ok()
+    );
+    assert!(with_claim("aud").is_err());
+    for built_in in ["repositoryUuid", "oidc.circleci.com/project-id"] {
+        assert!(rule(&for_workloads(), of_claim(built_in)).is_ok());
+    }
 }

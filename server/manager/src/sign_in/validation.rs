@@ -1,12 +1,15 @@
 //! Validates the settings of sign-in providers and rules, and fills in their defaults.
 
-use std::{collections::BTreeMap, ops::RangeInclusive};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
+};
 
 use http::Uri;
 use krakend_api as api;
 use krakend_connect::HttpClient;
 use krakend_domain::{
-    BrowserClient, FleetNameError, SecretText, SignInProvider, SignInRule, TokenGrant, TokenRole,
+    BrowserClient, FleetNameError, GrantKind, SecretText, SignInProvider, SignInRule,
 };
 use openidconnect::core::CoreJsonWebKeySet;
 use serde_json::Value;
@@ -14,7 +17,7 @@ use serde_json::Value;
 use super::{
     claims::scalar_text,
     issuer::CA_SETTING,
-    rules::{OWNER_CLAIMS, binds_owner},
+    rules::{COMMON_CLAIMS, OWNER_CLAIMS, binds_owner},
 };
 
 /// The path to which a provider redirects the browser.
@@ -46,15 +49,25 @@ pub enum InvalidSignInError {
     Certificate,
     #[error("it is larger than {0} bytes")]
     TooLarge(usize),
-    #[error("give either `role` or `grant`")]
+    #[error(
+        "`owner_claims` is for workloads, and lists claims that say whose a workload is: {0:?} does not"
+    )]
+    OwnerClaim(String),
+    #[error("there is no grant {0:?}: use {names}", names = GrantKind::ALL.map(GrantKind::name).join(", "))]
+    UnknownGrant(String),
+    #[error("the grant `member` needs a team")]
+    MemberWithoutTeam,
+    #[error("give either `role` or `grant`, or else `grants`")]
     Rights,
-    #[error("`team` must be a team's name, and goes with a grant instead of a role")]
+    #[error(
+        "`team` must be a team's name, and goes with a grant instead of a role: check, publish, member or review"
+    )]
     Team,
     #[error(
         "the claim `{0}` needs a text, a whole number, true or false, or a list of those; `*` may only be the last character"
     )]
     ClaimValue(String),
-    #[error("the rule would admit strangers, because the issuer may sign for everybody: add one of these claims, without `*`: {}", OWNER_CLAIMS.join(", "))]
+    #[error("the rule would admit strangers, because the issuer may sign for everybody: add one of the provider's `owner_claims` or of these claims, without `*`: {}", OWNER_CLAIMS.join(", "))]
     NoOwner,
     #[error(
         "the rule would admit every account at the provider: add a claim such as `groups`, `roles`, `hd` or `sub`, without `*`"
@@ -124,12 +137,23 @@ pub fn validate_provider(
         }
         _ => return Err(InvalidSignInError::Kind),
     };
+    let is_no_owner = |claim: &&String| {
+        browser.is_some() || claim.trim().is_empty() || COMMON_CLAIMS.contains(&claim.trim())
+    };
+    if let Some(claim) = request.owner_claims.iter().find(is_no_owner) {
+        return Err(InvalidSignInError::OwnerClaim(claim.clone()));
+    }
     Ok(SignInProvider {
         issuer,
         audience,
         browser,
         keys: request.keys,
         ca_pem: request.ca_pem,
+        owner_claims: request
+            .owner_claims
+            .iter()
+            .map(|claim| claim.trim().into())
+            .collect(),
     })
 }
 
@@ -184,34 +208,64 @@ fn dashboard_url(url: &str) -> Option<String> {
     Some(format!("{scheme}://{}", authority.to_ascii_lowercase()))
 }
 
-/// The stored form of a role or a grant. A grant may come with the role that it is listed with.
-pub fn rights(
+/// Reads the fields `role` and `grant`. A grant may come with the role that it is listed with.
+pub fn released_kind(
     role: Option<api::Role>,
-    mut grant: Option<api::Grant>,
+    grant: Option<api::Grant>,
     team: Option<&str>,
-) -> Result<(TokenRole, Option<TokenGrant>), InvalidSignInError> {
-    if let Some(team) = team {
-        if !krakend_teams::is_team_name(team) || (role.is_some() && grant.is_none()) {
-            return Err(InvalidSignInError::Team);
-        }
-        grant.get_or_insert(api::Grant::Publish);
-    }
+) -> Result<GrantKind, InvalidSignInError> {
     let role = role.map(|role| match role {
-        api::Role::Viewer => TokenRole::Viewer,
-        api::Role::Operator => TokenRole::Operator,
-        api::Role::Admin => TokenRole::Admin,
+        api::Role::Viewer => GrantKind::Viewer,
+        api::Role::Operator => GrantKind::Operator,
+        api::Role::Admin => GrantKind::Admin,
     });
-    let grant = grant.map(|grant| match grant {
-        api::Grant::Check => TokenGrant::Check,
-        api::Grant::Publish => TokenGrant::Publish,
-    });
-    match (role, grant) {
-        (Some(role), None) => Ok((role, None)),
-        (_, Some(grant)) if role.is_none_or(|role| role == grant.role()) => {
-            Ok((grant.role(), Some(grant)))
-        }
-        _ => Err(InvalidSignInError::Rights),
+    let kind = match (grant, role) {
+        (Some(api::Grant::Check), _) => GrantKind::Check,
+        (Some(api::Grant::Publish), _) => GrantKind::Publish,
+        (None, Some(role)) => role,
+        (None, None) if team.is_some() => GrantKind::Publish,
+        (None, None) => return Err(InvalidSignInError::Rights),
+    };
+    if role.is_some_and(|role| role.role() != kind.role()) {
+        return Err(InvalidSignInError::Rights);
     }
+    check_team(kind, team)
+}
+
+pub fn parse_kind(name: &str, team: Option<&str>) -> Result<GrantKind, InvalidSignInError> {
+    let mut kinds = GrantKind::ALL.into_iter();
+    let kind = kinds.find(|kind| kind.name().eq_ignore_ascii_case(name.trim()));
+    check_team(
+        kind.ok_or_else(|| InvalidSignInError::UnknownGrant(name.into()))?,
+        team,
+    )
+}
+
+fn check_team(kind: GrantKind, team: Option<&str>) -> Result<GrantKind, InvalidSignInError> {
+    match team {
+        None if kind == GrantKind::Member => Err(InvalidSignInError::MemberWithoutTeam),
+        Some(team)
+            if !krakend_teams::is_team_name(team) || kind.is_role() || kind == GrantKind::Audit =>
+        {
+            Err(InvalidSignInError::Team)
+        }
+        _ => Ok(kind),
+    }
+}
+
+fn rule_kinds(request: &api::SignInRuleRequest) -> Result<BTreeSet<GrantKind>, InvalidSignInError> {
+    let team = request.team.as_deref();
+    if request.grants.is_empty() {
+        return Ok([released_kind(request.role, request.grant, team)?].into());
+    }
+    if request.role.is_some() || request.grant.is_some() {
+        return Err(InvalidSignInError::Rights);
+    }
+    request
+        .grants
+        .iter()
+        .map(|name| parse_kind(name, team))
+        .collect()
 }
 
 pub fn validate_rule(
@@ -227,7 +281,7 @@ pub fn validate_rule(
     {
         return Err(InvalidSignInError::Ttl);
     }
-    let (role, grant) = rights(request.role, request.grant, request.team.as_deref())?;
+    let kinds = rule_kinds(&request)?;
     let mut claims = BTreeMap::new();
     for (claim, value) in request.claims {
         let values =
@@ -238,8 +292,7 @@ pub fn validate_rule(
     let rule = SignInRule {
         provider: request.provider,
         claims,
-        role,
-        grant,
+        kinds,
         fleets: fleets.collect::<Result<_, _>>()?,
         ttl_s: request.ttl_s,
         team: request.team,

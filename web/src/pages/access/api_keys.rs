@@ -9,7 +9,7 @@ use crate::ui::button::{ActionButton, confirm};
 use crate::ui::cell;
 use crate::ui::layout::PageHeader;
 use gloo_net::http::Method;
-use krakend_api::{ApiKey, ApiKeyList, ApiKeyStatus, Role};
+use krakend_api::{ApiKey, ApiKeyList, ApiKeyStatus, Permission};
 use leptos::prelude::*;
 
 const EMPTY_TEXT: &str = "No API keys. A key that you create here works within a second on the endpoints that have auth/api-keys, beside the keys in the configuration.";
@@ -34,8 +34,8 @@ pub fn ApiKeysPage(store: AppStore) -> impl IntoView {
     };
     let dialog = KeyDialog::new(store);
     let actions = view! {
-        <ActionButton store label="Import" required_role=Role::Operator class="hide-phone" testid="import-keys" run=move || dialog.start(KeyTask::Import) />
-        <ActionButton store label="Create key" required_role=Role::Operator class="primary" testid="create-key" run=move || dialog.start(KeyTask::Create) />
+        <ActionButton store label="Import" needs=Permission::Operate class="hide-phone" testid="import-keys" run=move || dialog.start(KeyTask::Import) />
+        <ActionButton store label="Create key" needs=Permission::Operate class="primary" testid="create-key" run=move || dialog.start(KeyTask::Create) />
     }
     .into_any();
     view! {
@@ -76,10 +76,10 @@ fn row(store: AppStore, dialog: KeyDialog, keys: Memo<Vec<ApiKey>>, key: ApiKey)
     let name = StoredValue::new(key.name.clone());
     let replaced_id = (key.status == ApiKeyStatus::Replaced).then_some(id);
     let rotate = (key.status == ApiKeyStatus::Active).then(|| view! {
-        <ActionButton store label="Rotate" required_role=Role::Operator class="small" testid="rotate" run=move || dialog.start(KeyTask::Rotate(name.get_value())) />
+        <ActionButton store label="Rotate" needs=Permission::Operate class="small" testid="rotate" run=move || dialog.start(KeyTask::Rotate(name.get_value())) />
     });
     let revoke = matches!(key.status, ApiKeyStatus::Active | ApiKeyStatus::Replaced).then(|| view! {
-        <ActionButton store label="Revoke" required_role=Role::Operator class="danger small" testid="revoke" run=move || confirm_revocation(store, &name.get_value(), replaced_id) />
+        <ActionButton store label="Revoke" needs=Permission::Operate class="danger small" testid="revoke" run=move || confirm_revocation(store, &name.get_value(), replaced_id) />
     });
     let roles = key.roles.join(", ");
     view! {

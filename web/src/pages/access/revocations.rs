@@ -10,7 +10,7 @@ use crate::ui::dialog::ModalDialog;
 use crate::ui::form::{DialogSubmission, duration_field, text_field};
 use crate::ui::layout::PageHeader;
 use gloo_net::http::Method;
-use krakend_api::{Revocation, RevocationList, Role};
+use krakend_api::{Permission, Revocation, RevocationList};
 use leptos::prelude::*;
 use serde_json::json;
 
@@ -41,7 +41,7 @@ pub fn RevocationsPage(store: AppStore) -> impl IntoView {
         })
     };
     let open = RwSignal::new(false);
-    let actions = view! { <ActionButton store label="Revoke tokens" required_role=Role::Operator class="primary" testid="add-revocation" run=move || open.set(true) /> }.into_any();
+    let actions = view! { <ActionButton store label="Revoke tokens" needs=Permission::Operate class="primary" testid="add-revocation" run=move || open.set(true) /> }.into_any();
     view! {
         <PageHeader store title="Access" middle=tabs(1) actions />
         {toolbar(store, "Filter by claim or value")}
@@ -71,7 +71,7 @@ fn row(store: AppStore, revocation: Revocation) -> AnyView {
     } = revocation.clone();
     let (created_by, recovered) = (revocation.created_by.clone(), revocation.recovered);
     let action = match revocation.active {
-        true => view! { <ActionButton store label="Remove" required_role=Role::Operator class="danger small" testid="remove" run=move || confirm_removal(store, &revocation) /> }.into_any(),
+        true => view! { <ActionButton store label="Remove" needs=Permission::Operate class="danger small" testid="remove" run=move || confirm_removal(store, &revocation) /> }.into_any(),
         false => view! { <span class="tag">"ended"</span> }.into_any(),
     };
     view! {

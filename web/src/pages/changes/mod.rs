@@ -6,12 +6,12 @@ use super::configuration::{context, tabs};
 use super::teams::{fleet_teams, selected_team, team_filter};
 use crate::data::store::{AppStore, ConfirmPrompt};
 use crate::data::{api, resource};
-use crate::pure::{format, route, team};
+use crate::pure::{format, requirement::Requirement, route, team};
 use crate::ui::button::{ActionButton, confirm};
 use crate::ui::cell;
 use crate::ui::layout::PageHeader;
 use gloo_net::http::Method;
-use krakend_api::{Change, ChangeAction, ChangeList, Owner, PublicationStatus, Role};
+use krakend_api::{Change, ChangeAction, ChangeList, Owner, Permission, PublicationStatus};
 use leptos::prelude::*;
 
 pub use review::ReviewPage;
@@ -133,6 +133,7 @@ fn cancel_button(store: AppStore, change: &Change, class: &'static str) -> Optio
     if !change.status.is_pending() {
         return None;
     }
+    let needs = Requirement::for_owner(Permission::Publish, change.team.as_deref());
     let id = change.id.clone();
     let path = action_path(change, "cancel");
     let run = move || {
@@ -156,7 +157,10 @@ fn cancel_button(store: AppStore, change: &Change, class: &'static str) -> Optio
         };
         confirm(store, prompt);
     };
-    Some(view! { <ActionButton store label="Cancel" required_role=Role::Operator class testid="cancel-change" run /> }.into_any())
+    Some(
+        view! { <ActionButton store label="Cancel" needs class testid="cancel-change" run /> }
+            .into_any(),
+    )
 }
 
 /// It names the change, so that it undoes what its prompt says even if another has come since.
@@ -191,5 +195,5 @@ fn undo_button(store: AppStore) -> AnyView {
         };
         confirm(store, prompt);
     };
-    view! { <ActionButton store label="Roll back the platform" required_role=Role::Operator class="hide-phone" blocked testid="roll-back-platform" run /> }.into_any()
+    view! { <ActionButton store label="Roll back the platform" needs=Permission::Publish class="hide-phone" blocked testid="roll-back-platform" run /> }.into_any()
 }

@@ -4,7 +4,7 @@ use super::{action_path, cancel_button, status, version_link};
 use crate::data::store::{AppStore, ConfirmPrompt};
 use crate::data::{api, resource};
 use crate::pages::configuration::context;
-use crate::pure::{clock, draft_review, format, route};
+use crate::pure::{clock, draft_review, format, requirement::Requirement, route};
 use crate::ui::button::{ActionButton, confirm};
 use crate::ui::cell;
 use crate::ui::dialog::ModalDialog;
@@ -14,7 +14,7 @@ use crate::ui::layout::PageHeader;
 use gloo_net::http::Method;
 use krakend_api::{
     Change, ChangeAction, ChangeKind, ChangeReview, ConfigurationChange, ConfigurationDiff,
-    PublicationStatus, RemovedEndpoint, Role,
+    Permission, PublicationStatus, RemovedEndpoint,
 };
 use leptos::prelude::*;
 use serde_json::json;
@@ -55,6 +55,7 @@ fn buttons(store: AppStore, review: ChangeReview, is_rejecting: RwSignal<bool>) 
     if review.change.status != PublicationStatus::AwaitingApproval {
         return cancel_button(store, &review.change, "danger").into_any();
     }
+    let needs = Requirement::for_owner(Permission::Review, review.change.team.as_deref());
     let approve = move || {
         let ChangeReview { change, diff, .. } = &review;
         let mut consequences = vec![(
@@ -78,8 +79,8 @@ fn buttons(store: AppStore, review: ChangeReview, is_rejecting: RwSignal<bool>) 
         confirm(store, prompt);
     };
     view! {
-        <ActionButton store label="Reject" required_role=Role::Operator class="danger" testid="reject-change" run=move || is_rejecting.set(true) />
-        <ActionButton store label="Approve" required_role=Role::Operator class="primary" testid="approve-change" run=approve />
+        <ActionButton store label="Reject" needs={needs.clone()} class="danger" testid="reject-change" run=move || is_rejecting.set(true) />
+        <ActionButton store label="Approve" needs class="primary" testid="approve-change" run=approve />
     }
     .into_any()
 }

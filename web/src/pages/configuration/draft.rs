@@ -9,7 +9,7 @@ use crate::data::{api, navigation, resource};
 use crate::pure::route::PageRoute;
 use crate::pure::{draft_review, route, team, text_position};
 use crate::ui::button::confirm;
-use krakend_api::{ConfigurationFormat, Problem, Role, RolloutChange, Team, VersionList};
+use krakend_api::{ConfigurationFormat, Permission, Problem, RolloutChange, Team, VersionList};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 use std::sync::Arc;
@@ -253,7 +253,7 @@ impl EditorDraft {
     /// Starts a draft from a node's drifted file, with the newest version as its parent.
     fn adopt(self, store: AppStore, node: &str) {
         // A user who may not read the node's file can still get here through a shared link.
-        if let Some(reason) = store.missing_role_reason(Role::Operator) {
+        if let Some(reason) = store.missing_permission_reason(&Permission::Inspect.into()) {
             store.show_toast(reason, true);
             return self.reset(store);
         }

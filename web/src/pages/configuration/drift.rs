@@ -9,7 +9,7 @@ use crate::ui::button::ActionButton;
 use crate::ui::cell;
 use crate::ui::layout::PageHeader;
 use crate::ui::mark::MarkIcon;
-use krakend_api::{Node, Role};
+use krakend_api::{Node, Permission};
 use leptos::prelude::*;
 
 /// The page that lists the nodes with drift.
@@ -53,7 +53,7 @@ fn row(store: AppStore, node: &Node) -> Option<AnyView> {
                 <td><code title=drift.expected_digest.clone()>{short(&drift.expected_digest)}</code></td>
                 <td><code title=drift.found_digest.clone()>{short(&drift.found_digest)}</code></td>
                 <td class="number"><time title=at.map(clock::format_utc)>{when}</time></td>
-                <td class="c-adopt"><ActionButton store label="Adopt" required_role=Role::Operator class="small" testid="adopt" run=move || navigation::navigate(store, &editor) /></td>
+                <td class="c-adopt"><ActionButton store label="Adopt" needs=Permission::Inspect class="small" testid="adopt" run=move || navigation::navigate(store, &editor) /></td>
             </tr>
         }
         .into_any()

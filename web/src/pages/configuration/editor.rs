@@ -13,7 +13,7 @@ use crate::pure::{clock, format};
 use crate::ui::button::ActionButton;
 use crate::ui::cell;
 use crate::ui::layout::PageHeader;
-use krakend_api::Role;
+use krakend_api::Permission;
 use leptos::prelude::*;
 
 /// The page for editing, checking and publishing a draft.
@@ -53,7 +53,7 @@ pub fn EditorPage(store: AppStore) -> impl IntoView {
     };
     let actions = view! {
         <span class="head-note">{note}</span>
-        <ActionButton store label=Signal::derive(move || if draft.checking.get() { "Checking\u{2026}" } else { "Check" }.to_owned()) required_role=Role::Operator testid="check" run=move || leptos::task::spawn_local(check::run(store, draft)) />
+        <ActionButton store label=Signal::derive(move || if draft.checking.get() { "Checking\u{2026}" } else { "Check" }.to_owned()) needs=Permission::Check testid="check" run=move || leptos::task::spawn_local(check::run(store, draft)) />
         <PublishButton store draft />
     }
     .into_any();

@@ -7,7 +7,7 @@ use crate::ui::button::ActionButton;
 use crate::ui::control::SegmentedControl;
 use crate::ui::dialog::ModalDialog;
 use gloo_net::http::Method;
-use krakend_api::Role;
+use krakend_api::Permission;
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 use serde_json::{Value, json};
@@ -85,7 +85,7 @@ pub fn offer(store: AppStore) -> impl IntoView {
         <Show when=move || lacks_policy.get()>
             <div class="cell offer">
                 <p class="text">"This fleet has no rollout policy: all nodes get a version at once, and a bad one is not rolled back."</p>
-                <ActionButton store label="Use the recommended policy" required_role=Role::Operator class="small" testid="recommended-policy" run=adopt />
+                <ActionButton store label="Use the recommended policy" needs=Permission::Operate class="small" testid="recommended-policy" run=adopt />
             </div>
         </Show>
     }
@@ -212,10 +212,10 @@ fn body(store: AppStore, form: PolicyForm) -> AnyView {
         form.kind.set(kind);
     };
     let enforcement = form.enforcement.get_untracked();
-    let required_role = if enforcement.is_some() {
-        Role::Admin
+    let needs = if enforcement.is_some() {
+        Permission::Administer
     } else {
-        Role::Operator
+        Permission::Operate
     };
     view! {
         <p data-testid="policy-preview">{move || form.preview.get()}</p>
@@ -229,7 +229,7 @@ fn body(store: AppStore, form: PolicyForm) -> AnyView {
         <p class="field-note" role="alert" data-testid="policy-wrong">{move || form.error.get()}</p>
         <div class="dialog-foot">
             <button type="button" class="button" on:click=move |_| form.open.set(false)>"Cancel"</button>
-            <ActionButton store label="Save policy" required_role class="primary" testid="policy-save" run=move || form.save(store) />
+            <ActionButton store label="Save policy" needs class="primary" testid="policy-save" run=move || form.save(store) />
         </div>
         {freeze_section(store, form)}
     }
@@ -272,7 +272,7 @@ fn freeze_section(store: AppStore, form: PolicyForm) -> AnyView {
             <span class="field" hidden=is_frozen>
                 <input data-testid="freeze-reason" aria-label="Reason" placeholder="Reason" maxlength="500" on:input=move |e| form.reason.set(event_target_value(&e)) />
             </span>
-            <ActionButton store label required_role=Role::Operator testid="freeze" run=move || form.toggle_freeze(store, is_frozen) />
+            <ActionButton store label needs=Permission::Operate testid="freeze" run=move || form.toggle_freeze(store, is_frozen) />
         </div>
     }
     .into_any()

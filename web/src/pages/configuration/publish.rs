@@ -13,7 +13,7 @@ use crate::pure::{clock, config_status, draft_review, format, policy, rollout, r
 use crate::ui::button::{ActionButton, confirm_with_options};
 use crate::ui::dialog::ModalDialog;
 use gloo_net::http::Method;
-use krakend_api::{ConfigurationDiff, Node, Published, Role};
+use krakend_api::{ConfigurationDiff, Node, Permission, Published};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 use std::sync::Arc;
@@ -85,7 +85,7 @@ pub fn PublishButton(store: AppStore, draft: EditorDraft) -> impl IntoView {
     });
     let run = move || spawn_local(check_and_confirm(store, draft));
     view! {
-        <ActionButton store label="Publish" required_role=Role::Operator class="primary" blocked testid="publish" run />
+        <ActionButton store label="Publish" needs=Permission::Publish class="primary" blocked testid="publish" run />
         <ConflictDialog store draft />
     }
 }

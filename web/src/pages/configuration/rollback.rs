@@ -7,7 +7,7 @@ use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt};
 use crate::pure::{draft_review, route};
 use crate::ui::button::{ActionButton, confirm};
 use gloo_net::http::Method;
-use krakend_api::{ConfigurationDiff, Published, Role, RolloutPhase, VersionSummary};
+use krakend_api::{ConfigurationDiff, Permission, Published, RolloutPhase, VersionSummary};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 use serde_json::json;
@@ -115,7 +115,7 @@ pub fn RollBackButton(store: AppStore, page: VersionsPageState) -> impl IntoView
             confirm(store, prompt);
         });
     };
-    view! { <ActionButton store label required_role=Role::Operator blocked testid="roll-back" run /> }
+    view! { <ActionButton store label needs=Permission::Publish blocked testid="roll-back" run /> }
 }
 
 /// Describes what going from version `from` to `to` changes, beginning with the protections and endpoints that it removes. An

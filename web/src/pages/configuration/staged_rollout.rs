@@ -5,18 +5,18 @@ use super::version_changes;
 use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt};
 use crate::data::{api, resource};
 use crate::pages::fleets::lost_features;
-use crate::pure::event::StatusMark;
 use crate::pure::rollout_controls::{self, RolloutControl};
 use crate::pure::rollout_view::{
     self, BatchColumn, BatchNodeRow, CanaryComparisonRow, RolloutDetails,
 };
 use crate::pure::route;
 use crate::pure::{clock, config_status};
+use crate::pure::{event::StatusMark, requirement::Requirement};
 use crate::ui::button::{ActionButton, confirm_with_options, run_action};
 use crate::ui::cell;
 use crate::ui::mark::MarkIcon;
 use gloo_net::http::Method;
-use krakend_api::{GatewayKind, Role, RolloutChange, RolloutList, RolloutSummary};
+use krakend_api::{GatewayKind, RolloutChange, RolloutList, RolloutSummary};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 use std::sync::Arc;
@@ -126,7 +126,7 @@ fn button(
         "abort" => "small danger",
         _ => "small",
     };
-    view! { <ActionButton store label=control.label required_role=Role::Operator class testid=verb run /> }
+    view! { <ActionButton store label=control.label needs={Requirement::permission_to_steer(verb)} class testid=verb run /> }
         .into_any()
 }
 

@@ -3,12 +3,12 @@
 use super::EventsPageState;
 use crate::data::api;
 use crate::data::store::AppStore;
-use crate::pure::event::StatusMark;
 use crate::pure::{activity_log, clock, format, route};
+use crate::pure::{event::StatusMark, requirement::Requirement};
 use crate::ui::button::DownloadLink;
 use crate::ui::icon::{IconName, IconView};
 use crate::ui::mark::MarkIcon;
-use krakend_api::{AuditRecord, AuditVerification, Role};
+use krakend_api::{AuditRecord, AuditVerification, Permission};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 
@@ -113,7 +113,7 @@ pub fn AuditActions(store: AppStore, chain: RwSignal<AuditChainResult>) -> impl 
             }
         });
     };
-    if untrack(|| store.missing_role_reason(Role::Operator)).is_none() {
+    if untrack(|| store.missing_permission_reason(&Permission::Audit.into())).is_none() {
         verify();
     }
     let verdict = move || {
@@ -137,6 +137,6 @@ pub fn AuditActions(store: AppStore, chain: RwSignal<AuditChainResult>) -> impl 
     view! {
         <span class="head-note hide-phone" role="status" data-testid="chain">{move || verdict().map(|(mark, text)| view! { <MarkIcon mark /> " " {text} })}</span>
         <button type="button" class="button" data-testid="verify" prop:disabled=move || busy.get() on:click=move |_| verify()>{move || if busy.get() { "Verifying\u{2026}" } else { "Verify" }}</button>
-        <DownloadLink store label="Export" required_role=Role::Operator href="/v1/audit/export" testid="export-audit" />
+        <DownloadLink store label="Export" needs={Requirement::for_any_owner(Permission::Audit)} href="/v1/audit/export" testid="export-audit" />
     }
 }

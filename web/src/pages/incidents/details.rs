@@ -4,14 +4,16 @@ use super::{RemedyButtons, SILENCE_OPTIONS, label_tags};
 use crate::data::store::{AppStore, RemoteData};
 use crate::data::{api, resource};
 use crate::pages::requests::CauseList;
-use crate::pure::request_search::RequestScope;
 use crate::pure::{clock, incident, rollout_view, route};
+use crate::pure::{request_search::RequestScope, requirement::Requirement};
 use crate::ui::button::{ActionButton, run_action};
 use crate::ui::cell;
 use crate::ui::icon::{IconName, IconView};
 use crate::ui::mark::MarkIcon;
 use gloo_net::http::Method;
-use krakend_api::{BackendFailureReport, Incident, IncidentList, IncidentStatus, NewSilence, Role};
+use krakend_api::{
+    BackendFailureReport, Incident, IncidentList, IncidentStatus, NewSilence, Permission,
+};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 
@@ -104,7 +106,23 @@ fn content(
             None,
         )
     };
-    let cause_labels = Memo::new(move |_| incident.with(|shown| shown.as_ref()?.cause_labels()));
+    let needs = move || {
+        let shown = incident.read_untracked();
+        let team = shown.as_ref().and_then(|shown| shown.labels.get("team"));
+        let fleet = shown.as_ref().and_then(|shown| shown.fleet.as_deref());
+        Requirement::for_owner(Permission::Respond, team.map(String::as_str)).in_fleet(fleet)
+    };
+    let cause_labels = Memo::new(move |_| {
+        let shown = incident.read();
+        let shown = shown.as_ref()?;
+        let mut labels = shown.cause_labels()?;
+        // A team's member silences the cause only for that team.
+        let for_everybody = Requirement::from(Permission::Respond).in_fleet(shown.fleet.as_deref());
+        if store.missing_permission_reason(&for_everybody).is_some() {
+            labels.insert("team".to_owned(), shown.labels.get("team")?.clone());
+        }
+        Some(labels)
+    });
     let cause = Memo::new(move |_| {
         incident.with(|shown| Some(shown.as_ref()?.cause.as_ref()?.summary.clone()))
     });
@@ -134,13 +152,29 @@ fn content(
     let silence_buttons = SILENCE_OPTIONS.map(|(seconds, label)| {
         let run = move || match cause_labels.get_untracked() {
             Some(labels) => {
-                let silence = NewSilence { labels, duration_s: seconds, ..NewSilence::default() };
+                let silence = NewSilence {
+                    labels,
+                    duration_s: seconds,
+                    ..NewSilence::default()
+                };
                 let body = serde_json::json!(silence).to_string();
-                run_action(store, &api::write_action(Method::POST, "/v1/silences".to_owned(), Some(body), format!("This cause is silenced for {label}.")));
+                run_action(
+                    store,
+                    &api::write_action(
+                        Method::POST,
+                        "/v1/silences".to_owned(),
+                        Some(body),
+                        format!("This cause is silenced for {label}."),
+                    ),
+                );
             }
-            None => change(Method::PUT, "silence", Some(format!(r#"{{"duration_s": {seconds}}}"#))),
+            None => change(
+                Method::PUT,
+                "silence",
+                Some(format!(r#"{{"duration_s": {seconds}}}"#)),
+            ),
         };
-        view! { <ActionButton store label required_role=Role::Operator class="small" testid="silence" run /> }
+        view! { <ActionButton store label needs={needs()} class="small" testid="silence" run /> }
     });
     let text = move |read: fn(&Incident) -> String| {
         Memo::new(move |_| incident.with(|it| it.as_ref().map(read)))
@@ -158,7 +192,7 @@ fn content(
         <div class="actions">
             <RemedyButtons store incident />
             {move || is_open.get().then(|| view! {
-                <ActionButton store label=acknowledge_label required_role=Role::Operator class="small" testid="acknowledge" run=toggle_acknowledgement />
+                <ActionButton store label=acknowledge_label needs={needs()} class="small" testid="acknowledge" run=toggle_acknowledgement />
             })}
             {move || incident.with(|incident| incident.as_ref()?.runbook_url.clone()).map(|url| view! {
                 <a class="button small" href=url target="_blank" data-testid="runbook">"Runbook"</a>
@@ -179,7 +213,7 @@ fn content(
         <div class="actions">
             {silence_buttons}
             {move || is_silenced.get().then(|| view! {
-                <ActionButton store label="End the silence" required_role=Role::Operator class="small" testid="unsilence" run=end_silence />
+                <ActionButton store label="End the silence" needs={needs()} class="small" testid="unsilence" run=end_silence />
             })}
         </div>
         {move || group.get().map(|group| members(store, group))}

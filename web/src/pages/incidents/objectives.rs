@@ -5,13 +5,13 @@ use super::{label_tags, tabs};
 use crate::data::store::{AppStore, ConfirmPrompt};
 use crate::data::{api, resource};
 use crate::pages::teams::{fleet_teams, selected_team, team_filter};
-use crate::pure::{format, objective};
+use crate::pure::{format, objective, requirement::Requirement};
 use crate::ui::button::{ActionButton, confirm};
 use crate::ui::cell;
 use crate::ui::dialog::ModalDialog;
 use crate::ui::layout::PageHeader;
 use gloo_net::http::Method;
-use krakend_api::{BudgetUse, Objective, ObjectiveList, Role};
+use krakend_api::{BudgetUse, Objective, ObjectiveList, Permission};
 use leptos::prelude::*;
 
 const EMPTY_TEXT: &str = "No objectives, so each endpoint pages when a quarter of its requests fail. An objective sets your own target for errors and latency.";
@@ -54,7 +54,7 @@ pub fn ObjectivesPage(store: AppStore) -> impl IntoView {
         });
         shown
     };
-    let actions = view! { {team_filter(store, fleet_teams(store))} <ActionButton store label="Add objective" required_role=Role::Operator class="primary" testid="add-objective" run=move || edit.run(None) /> }.into_any();
+    let actions = view! { {team_filter(store, fleet_teams(store))} <ActionButton store label="Add objective" needs={Requirement::for_any_owner(Permission::Respond)} class="primary" testid="add-objective" run=move || edit.run(None) /> }.into_any();
     let key = |objective: &Objective| {
         format!(
             "{} {:?} {:?}",
@@ -107,6 +107,7 @@ fn row(
             )
         })
     });
+    let needs = Requirement::for_owner(Permission::Respond, shown.team.as_deref());
     let definition = shown.definition;
     let endpoints = if definition.endpoints.is_empty() {
         "all".to_owned()
@@ -127,8 +128,8 @@ fn row(
             <td>{move || budget.get().map(|budget| budget_tag(budget.errors))}</td>
             <td class="hide-phone">{move || budget.get().and_then(|budget| budget.latency).map(budget_tag)}</td>
             <td class="c-menu">
-                <ActionButton store label="Edit" required_role=Role::Operator class="small" testid="edit-objective" run=move || edit.run(Some(name.get_value())) />
-                <ActionButton store label="Remove" required_role=Role::Operator class="danger small hide-phone" testid="remove-objective" run=move || confirm_removal(store, &name.get_value()) />
+                <ActionButton store label="Edit" needs={needs.clone()} class="small" testid="edit-objective" run=move || edit.run(Some(name.get_value())) />
+                <ActionButton store label="Remove" needs class="danger small hide-phone" testid="remove-objective" run=move || confirm_removal(store, &name.get_value()) />
             </td>
         </tr>
     }

@@ -6,10 +6,10 @@ use crate::data::store::{AppStore, ConfirmPrompt};
 use crate::pages::changes::review_url;
 use crate::pages::configuration::{run_rollout_action, version_changes};
 use crate::pages::node::{confirm_drain, confirm_restart};
-use crate::pure::route;
+use crate::pure::{requirement::Requirement, route};
 use crate::ui::button::{ActionButton, confirm};
 use gloo_net::http::Method;
-use krakend_api::{Incident, IncidentRemedy, Role, StagedRollout, VersionList};
+use krakend_api::{Incident, IncidentRemedy, Permission, StagedRollout, VersionList};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 use serde_json::json;
@@ -24,19 +24,40 @@ pub fn RemedyButtons(store: AppStore, incident: Memo<Option<Incident>>) -> impl 
         })
     });
     move || {
-        let buttons = remedies.get().into_iter().enumerate().map(|(index, remedy)| {
-            let (label, class) = (remedy.label.clone(), if index == 0 { "small primary" } else { "small" });
-            let run = move || {
-                let (Some(incident), remedy) = (incident.get_untracked(), remedy.clone()) else { return };
-                spawn_local(async move {
-                    if let Err(failure) = begin(store, &incident, &remedy).await {
-                        store.show_toast(failure.message(), true);
-                    }
-                });
-            };
-            view! { <ActionButton store label required_role=Role::Operator class testid="remedy" run /> }
-        });
+        let buttons = remedies
+            .get()
+            .into_iter()
+            .enumerate()
+            .map(|(index, remedy)| {
+                let (label, class) = (
+                    remedy.label.clone(),
+                    if index == 0 { "small primary" } else { "small" },
+                );
+                let fleet = incident.with_untracked(|shown| shown.as_ref()?.fleet.clone());
+                let needs = Requirement::from(permission_for(&remedy)).in_fleet(fleet.as_deref());
+                let run = move || {
+                    let (Some(incident), remedy) = (incident.get_untracked(), remedy.clone())
+                    else {
+                        return;
+                    };
+                    spawn_local(async move {
+                        if let Err(failure) = begin(store, &incident, &remedy).await {
+                            store.show_toast(failure.message(), true);
+                        }
+                    });
+                };
+                view! { <ActionButton store label needs class testid="remedy" run /> }
+            });
         buttons.collect_view()
+    }
+}
+
+fn permission_for(remedy: &IncidentRemedy) -> Permission {
+    match remedy.action.as_str() {
+        // This one only opens the review.
+        _ if remedy.change.is_some() => Permission::Read,
+        "roll-back" => Permission::Publish,
+        verb => Requirement::permission_to_steer(verb),
     }
 }
 

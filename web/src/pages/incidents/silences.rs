@@ -3,14 +3,14 @@
 use super::{SILENCE_OPTIONS, label_tags, tabs};
 use crate::data::store::AppStore;
 use crate::data::{api, resource};
-use crate::pure::{clock, objective};
+use crate::pure::{clock, objective, requirement::Requirement};
 use crate::ui::button::{ActionButton, run_action};
 use crate::ui::cell;
 use crate::ui::dialog::ModalDialog;
 use crate::ui::form::{DialogSubmission, duration_field, lines_field, text_field};
 use crate::ui::layout::PageHeader;
 use gloo_net::http::Method;
-use krakend_api::{NewSilence, Role, Silence, SilenceList};
+use krakend_api::{NewSilence, Permission, Silence, SilenceList};
 use leptos::prelude::*;
 use serde_json::json;
 
@@ -38,7 +38,7 @@ pub fn SilencesPage(store: AppStore) -> impl IntoView {
         })
     };
     let open = RwSignal::new(false);
-    let actions = view! { <ActionButton store label="Add silence" required_role=Role::Operator class="primary" testid="add-silence" run=move || open.set(true) /> }.into_any();
+    let actions = view! { <ActionButton store label="Add silence" needs={Requirement::for_any_owner(Permission::Respond)} class="primary" testid="add-silence" run=move || open.set(true) /> }.into_any();
     view! {
         <PageHeader store title="Incidents" middle=tabs(4) actions />
         <table class="table access-table alerting-table" data-testid="silences">
@@ -62,6 +62,8 @@ fn row(store: AppStore, silence: Silence) -> AnyView {
     let time = |text: &str| {
         clock::parse(text).map(|time_ms| store.zone().format_datetime(time_ms, store.now_ms()))
     };
+    let label = |name| silence.labels.get(name).map(String::as_str);
+    let needs = Requirement::for_owner(Permission::Respond, label("team")).in_fleet(label("fleet"));
     let end = api::write_action(
         Method::DELETE,
         format!("/v1/silences/{}", silence.id),
@@ -76,7 +78,7 @@ fn row(store: AppStore, silence: Silence) -> AnyView {
             <td class="number hide-phone">{silence.matching_incidents}</td>
             <td class="hide-phone access-text">{silence.created_by}</td>
             <td class="hide-phone wraps">{silence.comment}</td>
-            <td class="c-menu"><ActionButton store label="End" required_role=Role::Operator class="small" testid="end-silence" run=move || run_action(store, &end) /></td>
+            <td class="c-menu"><ActionButton store label="End" needs class="small" testid="end-silence" run=move || run_action(store, &end) /></td>
         </tr>
     }
     .into_any()

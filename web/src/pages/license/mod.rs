@@ -4,13 +4,13 @@ mod seats;
 
 use crate::data::api;
 use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt};
-use crate::pure::event::StatusMark;
 use crate::pure::label_layout::{self, PlacedLabel};
 use crate::pure::nodes::shortest_lease;
 use crate::pure::sort::SortExt;
 use crate::pure::status_label;
 use crate::pure::timeline::{self, LicenseTimeline};
 use crate::pure::{clock, format, token};
+use crate::pure::{event::StatusMark, requirement::Requirement};
 use crate::ui::button::{ActionButton, confirm};
 use crate::ui::cell;
 use crate::ui::chart::with_measured_width;
@@ -18,7 +18,7 @@ use crate::ui::dialog::ModalDialog;
 use crate::ui::layout::PageHeader;
 use crate::ui::mark::MarkIcon;
 use gloo_net::http::Method;
-use krakend_api::{License, LicenseState, NodeState, Role};
+use krakend_api::{License, LicenseState, NodeState, Permission};
 use leptos::html::Textarea;
 use leptos::prelude::*;
 use leptos::task::spawn_local;
@@ -85,8 +85,8 @@ pub fn LicensePage(store: AppStore) -> impl IntoView {
         );
     };
     let actions = view! {
-        <ActionButton store label="Remove" required_role=Role::Admin class="danger hide-phone" blocked=no_license_reason testid="remove-licence" run=remove />
-        <ActionButton store label="Install licence" required_role=Role::Admin class="primary" testid="install-licence" run=move || installing.set(true) />
+        <ActionButton store label="Remove" needs={Requirement::everywhere(Permission::Administer)} class="danger hide-phone" blocked=no_license_reason testid="remove-licence" run=remove />
+        <ActionButton store label="Install licence" needs={Requirement::everywhere(Permission::Administer)} class="primary" testid="install-licence" run=move || installing.set(true) />
     }
     .into_any();
     view! {

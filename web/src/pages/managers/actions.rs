@@ -3,13 +3,13 @@
 use crate::data::api::{self, RequestError};
 use crate::data::browser;
 use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt};
-use crate::pure::{clock, format, route};
+use crate::pure::{clock, format, requirement::Requirement, route};
 use crate::ui::button::{ActionButton, DownloadLink, confirm, run_action};
 use crate::ui::command::CopyableCommand;
 use crate::ui::dialog::ModalDialog;
 use crate::ui::icon::{IconName, IconView};
 use gloo_net::http::Method;
-use krakend_api::{LeadershipTransfer, Manager, ManagerInvitation, ManagerRole, Role};
+use krakend_api::{LeadershipTransfer, Manager, ManagerInvitation, ManagerRole, Permission};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 use serde_json::json;
@@ -27,9 +27,9 @@ pub fn GroupActions(store: AppStore) -> impl IntoView {
     });
     let add = move || adding.set(true);
     view! {
-        <DownloadLink store label="Download backup" required_role=Role::Admin href="/v1/snapshot" testid="snapshot" />
-        <ActionButton store label="Transfer leadership" required_role=Role::Admin class="hide-phone" blocked=single_voter_reason testid="transfer" run=move || confirm_transfer(store, None) />
-        <ActionButton store label="Add manager" required_role=Role::Admin class="primary add" testid="add-manager" run=add />
+        <DownloadLink store label="Download backup" needs={Requirement::everywhere(Permission::Administer)} href="/v1/snapshot" testid="snapshot" />
+        <ActionButton store label="Transfer leadership" needs={Requirement::everywhere(Permission::Administer)} class="hide-phone" blocked=single_voter_reason testid="transfer" run=move || confirm_transfer(store, None) />
+        <ActionButton store label="Add manager" needs={Requirement::everywhere(Permission::Administer)} class="primary add" testid="add-manager" run=add />
         <AddManagerDialog store open=adding />
     }
 }
@@ -193,10 +193,10 @@ pub fn ManagerMenu(
             </button>
             {move || open.get().then(|| view! {
                 <div class="menu">
-                    {(voter && !is_leader).then(|| view! { <ActionButton store label="Make leader" required_role=Role::Admin class="item" testid="menu-lead" run=make_leader /> })}
-                    {(!voter).then(|| view! { <ActionButton store label="Make voter" required_role=Role::Admin class="item" testid="menu-promote" run=promote /> })}
+                    {(voter && !is_leader).then(|| view! { <ActionButton store label="Make leader" needs={Requirement::everywhere(Permission::Administer)} class="item" testid="menu-lead" run=make_leader /> })}
+                    {(!voter).then(|| view! { <ActionButton store label="Make voter" needs={Requirement::everywhere(Permission::Administer)} class="item" testid="menu-promote" run=promote /> })}
                     <button type="button" class="button item" on:click=copy>"Copy id"</button>
-                    <ActionButton store label="Remove\u{2026}" required_role=Role::Admin class="item danger" testid="menu-remove" run=remove />
+                    <ActionButton store label="Remove\u{2026}" needs={Requirement::everywhere(Permission::Administer)} class="item danger" testid="menu-remove" run=remove />
                 </div>
             })}
         </div>

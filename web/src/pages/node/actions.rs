@@ -6,7 +6,7 @@ use crate::data::navigation;
 use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt};
 use crate::ui::button::{ActionButton, confirm, run_action};
 use gloo_net::http::Method;
-use krakend_api::{NodeState, Role};
+use krakend_api::{NodeState, Permission};
 use leptos::prelude::*;
 use std::sync::Arc;
 
@@ -125,9 +125,9 @@ pub fn NodeActions(store: AppStore, page: NodePageState) -> impl IntoView {
         {move || is_member.get().then(|| {
             let label = Signal::derive(move || if draining.get() { "Undrain" } else { "Drain" }.to_owned());
             view! {
-                <ActionButton store label required_role=Role::Operator blocked=inactive_reason testid="node-drain" run=drain />
-                <ActionButton store label="Restart gateway" required_role=Role::Operator blocked=inactive_reason testid="node-restart" run=restart />
-                <ActionButton store label="Remove" required_role=Role::Operator class="danger" testid="node-remove" run=remove />
+                <ActionButton store label needs=Permission::Operate blocked=inactive_reason testid="node-drain" run=drain />
+                <ActionButton store label="Restart gateway" needs=Permission::Operate blocked=inactive_reason testid="node-restart" run=restart />
+                <ActionButton store label="Remove" needs=Permission::Operate class="danger" testid="node-remove" run=remove />
             }
         })}
     }

@@ -8,7 +8,7 @@ use crate::ui::command::CopyableCommand;
 use crate::ui::control::SegmentedControl;
 use crate::ui::dialog::ModalDialog;
 use gloo_net::http::Method;
-use krakend_api::{NewJoinToken, Role};
+use krakend_api::{NewJoinToken, Permission};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 use serde_json::json;
@@ -50,7 +50,7 @@ pub fn AddNodeDialog(store: AppStore, open: RwSignal<bool>) -> impl IntoView {
         });
     };
     let form = move || {
-        let reason = store.write_blocked_reason(Role::Admin);
+        let reason = store.write_blocked_reason(&Permission::Administer.into());
         let blocked = reason.is_some();
         view! {
             <p>"A node joins with a join token and uses one seat of the licence. The token expires after 24 hours."</p>

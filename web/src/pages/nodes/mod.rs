@@ -22,7 +22,7 @@ use crate::ui::empty::EmptyState;
 use crate::ui::interaction::HoverFocusTracker;
 use crate::ui::layout::PageHeader;
 use crate::ui::mark::MarkIcon;
-use krakend_api::{NodeState, Role};
+use krakend_api::{NodeState, Permission};
 use leptos::prelude::*;
 
 /// The filter, sort order and columns of the nodes page. The filter is stored in the URL, so that it can be shared.
@@ -85,8 +85,8 @@ pub fn NodesPage(store: AppStore) -> impl IntoView {
     });
     let actions = view! {
         <TimeRangePicker store />
-        <ActionButton store label="Drain\u{2026}" required_role=Role::Operator class="drain" testid="drain-nodes" run=move || draining.set(true) />
-        <ActionButton store label="Add node" required_role=Role::Admin class="primary add" testid="add-node" run=move || adding.set(true) />
+        <ActionButton store label="Drain\u{2026}" needs=Permission::Operate class="drain" testid="drain-nodes" run=move || draining.set(true) />
+        <ActionButton store label="Add node" needs=Permission::Administer class="primary add" testid="add-node" run=move || adding.set(true) />
     }
     .into_any();
     let state = Memo::new(move |_| {

@@ -4,15 +4,15 @@ mod add;
 
 use crate::data::store::{AppStore, ConfirmPrompt};
 use crate::data::{api, resource};
-use crate::pure::event::StatusMark;
 use crate::pure::{clock, incident, objective, route, token};
+use crate::pure::{event::StatusMark, requirement::Requirement};
 use crate::ui::button::{ActionButton, confirm};
 use crate::ui::cell;
 use crate::ui::command::CopyableCommand;
 use crate::ui::layout::PageHeader;
 use crate::ui::mark::MarkIcon;
 use gloo_net::http::Method;
-use krakend_api::{Destination, DestinationList, NotificationTestResult, Role};
+use krakend_api::{Destination, DestinationList, NotificationTestResult, Permission};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 
@@ -61,7 +61,7 @@ pub fn NotificationsPage(store: AppStore) -> impl IntoView {
     let destinations =
         Memo::new(move |_| list.with(|it| it.value.as_ref().map(|it| it.destinations.clone())));
     let is_adding = RwSignal::new(false);
-    let actions = view! { <ActionButton store label="Add destination" required_role=Role::Admin class="primary" testid="add-destination" run=move || is_adding.set(true) /> }.into_any();
+    let actions = view! { <ActionButton store label="Add destination" needs={Requirement::everywhere(Permission::Administer)} class="primary" testid="add-destination" run=move || is_adding.set(true) /> }.into_any();
     let content = move || {
         match destinations.get() {
         None => view! { <div class="cell">{list.with(|it| cell::placeholder(it.failure.as_ref()))}</div> }.into_any(),
@@ -137,9 +137,9 @@ fn row(store: AppStore, it: Destination) -> impl IntoView {
             <td class="hide-phone" title=it.fleets.join(", ")>{filter}</td>
             <td class="c-result"><MarkIcon mark /> " " {state}</td>
             <td class="c-menu">
-                <ActionButton store label="Test" required_role=Role::Admin class="small" testid="test-destination" run=move || send_test(store, tested.clone()) />
+                <ActionButton store label="Test" needs={Requirement::everywhere(Permission::Administer)} class="small" testid="test-destination" run=move || send_test(store, tested.clone()) />
                 " "
-                <ActionButton store label="Remove" required_role=Role::Admin class="danger small" testid="remove-destination" run=move || confirm_removal(store, &removed) />
+                <ActionButton store label="Remove" needs={Requirement::everywhere(Permission::Administer)} class="danger small" testid="remove-destination" run=move || confirm_removal(store, &removed) />
             </td>
         </tr>
     }

@@ -6,7 +6,7 @@ use crate::pure::event::StatusMark;
 use crate::pure::nodes;
 use crate::ui::button::ActionButton;
 use crate::ui::mark::MarkIcon;
-use krakend_api::Role;
+use krakend_api::Permission;
 use leptos::prelude::*;
 
 /// Shows the two steps until both are done.
@@ -38,7 +38,7 @@ pub fn FirstSteps(store: AppStore) -> impl IntoView {
         {move || progress.get().map(|(has_node, has_version)| view! {
             <ol class="row row-halves first-steps" aria-label="First steps" data-testid="first-steps">
                 {step(has_node, "1. Add a node", "A node is a gateway. It needs a join token and the address of one manager.",
-                    view! { <ActionButton store label="Add node" required_role=Role::Admin class="primary add" testid="first-node" run=move || adding.set(true) /> }.into_any())}
+                    view! { <ActionButton store label="Add node" needs=Permission::Administer class="primary add" testid="first-node" run=move || adding.set(true) /> }.into_any())}
                 {step(has_version, "2. Publish an endpoint", "An endpoint is a path that clients call, and the backend behind it.",
                     view! { <a class="button primary add" href="/configuration/endpoints?add=1" data-testid="first-endpoint">"Add endpoint"</a> }.into_any())}
             </ol>

@@ -5,14 +5,14 @@ mod grant_form;
 use super::configuration::{context, tabs};
 use crate::data::store::{AppStore, ConfirmPrompt};
 use crate::data::{api, navigation, resource};
-use crate::pure::route;
+use crate::pure::{requirement::Requirement, route};
 use crate::ui::button::{ActionButton, confirm};
 use crate::ui::cell;
 use crate::ui::control::Dropdown;
 use crate::ui::dialog::ModalDialog;
 use crate::ui::layout::PageHeader;
 use gloo_net::http::Method;
-use krakend_api::{Role, Team, TeamList};
+use krakend_api::{Permission, Team, TeamList};
 use leptos::prelude::*;
 
 const EMPTY_TEXT: &str = "No teams. A team owns the endpoints under its path prefixes, and publishes them from its own repository.";
@@ -100,7 +100,7 @@ pub fn TeamsPage(store: AppStore) -> impl IntoView {
     });
     let actions = view! {
         {team_filter(store, teams)}
-        <ActionButton store label="Add team" required_role=Role::Admin class="primary" testid="add-team" run=move || edit.run(None) />
+        <ActionButton store label="Add team" needs=Permission::Administer class="primary" testid="add-team" run=move || edit.run(None) />
     }
     .into_any();
     view! {
@@ -141,9 +141,9 @@ fn row(store: AppStore, team: Team, edit: Callback<Option<Team>>) -> AnyView {
             <td class="hide-phone wraps">{team.grant.hosts.join(", ")}</td>
             <td class="hide-phone wraps">{required}</td>
             <td class="c-menu">
-                <ActionButton store label="Roll back" required_role=Role::Operator class="small" blocked testid="roll-back-team" run=move || confirm_rollback(store, &stored.get_value()) />
-                <ActionButton store label="Edit" required_role=Role::Admin class="small hide-phone" testid="edit-team" run=move || edit.run(Some(stored.get_value())) />
-                <ActionButton store label="Remove" required_role=Role::Admin class="danger small hide-phone" testid="remove-team" run=move || confirm_removal(store, &stored.get_value().name) />
+                <ActionButton store label="Roll back" needs={Requirement::for_owner(Permission::Publish, Some(&team.name))} class="small" blocked testid="roll-back-team" run=move || confirm_rollback(store, &stored.get_value()) />
+                <ActionButton store label="Edit" needs=Permission::Administer class="small hide-phone" testid="edit-team" run=move || edit.run(Some(stored.get_value())) />
+                <ActionButton store label="Remove" needs=Permission::Administer class="danger small hide-phone" testid="remove-team" run=move || confirm_removal(store, &stored.get_value().name) />
             </td>
         </tr>
     }

@@ -27,12 +27,18 @@ const TTL_OPTIONS: [(u64, &str); 4] = [
 enum Rights {
     Role(Role),
     Grant(Grant),
+    Member,
+    Review,
+    Audit,
 }
 
-const RIGHTS: [(Rights, &str); 5] = [
+const RIGHTS: [(Rights, &str); 8] = [
     (Rights::Role(Role::Viewer), "Viewer"),
     (Rights::Grant(Grant::Check), "Check"),
     (Rights::Grant(Grant::Publish), "Publish"),
+    (Rights::Member, "Member"),
+    (Rights::Review, "Review"),
+    (Rights::Audit, "Audit"),
     (Rights::Role(Role::Operator), "Operator"),
     (Rights::Role(Role::Admin), "Admin"),
 ];
@@ -45,6 +51,18 @@ impl Rights {
             Self::Grant(Grant::Publish) => {
                 "publish and roll back under the fleet\u{2019}s policy, without secrets"
             }
+            Self::Member => "publish for one team, and respond to its incidents",
+            Self::Review => "approve and reject changes, without secrets",
+            Self::Audit => "read the audit trails, without secrets",
+        }
+    }
+
+    /// The placeholder of the field for a team, if it has that field.
+    fn team_placeholder(self) -> Option<&'static str> {
+        match self {
+            Self::Role(_) | Self::Audit => None,
+            Self::Member => Some("required"),
+            Self::Grant(_) | Self::Review => Some("the whole configuration"),
         }
     }
 }
@@ -94,14 +112,22 @@ impl TokenForm {
             "requests_per_s": token::limit(&text(self.rate))?,
             "concurrent": token::limit(&text(self.concurrent))?,
         });
-        match self.rights.get_untracked() {
+        let rights = self.rights.get_untracked();
+        let team = self.team.get_untracked().trim().to_owned();
+        let has_team = !team.is_empty() && rights.team_placeholder().is_some();
+        let team = json!(has_team.then_some(team));
+        let mut grant_only = |kind: &str| {
+            body["grants"] = json!([{"kind": kind, "team": team, "fleets": fleets}]);
+            body["fleets"] = json!([]);
+        };
+        match rights {
+            Rights::Member => grant_only("member"),
+            Rights::Review => grant_only("review"),
+            Rights::Audit => grant_only("audit"),
             Rights::Role(role) => body["role"] = json!(role),
             Rights::Grant(grant) => {
                 body["grant"] = json!(grant);
-                let team = self.team.get_untracked();
-                if !team.trim().is_empty() {
-                    body["team"] = team.trim().into();
-                }
+                body["team"] = team;
             }
         }
         Ok(body.to_string())
@@ -151,7 +177,7 @@ pub fn CreateTokenDialog(store: AppStore, open: RwSignal<bool>) -> impl IntoView
                     <p class="label">"Role"</p>
                     <SegmentedControl label="Role" choices=RIGHTS.to_vec() chosen=form.rights choose=move |rights| form.rights.set(rights) />
                     <p class="note">{move || form.rights.get().description()}</p>
-                    {move || matches!(form.rights.get(), Rights::Grant(_)).then(|| text_field("Only for this team", "token-team", "the whole configuration", form.team))}
+                    {move || form.rights.get().team_placeholder().map(|placeholder| text_field("Only for this team", "token-team", placeholder, form.team))}
                     <p class="label">"Expires after"</p>
                     <SegmentedControl label="Expires after" choices=TTL_OPTIONS.to_vec() chosen=form.ttl_s choose=move |l| form.ttl_s.set(l) />
                     <FleetCheckboxes store chosen=form.fleets testid_prefix="token-fleet" />
@@ -167,7 +193,7 @@ pub fn CreateTokenDialog(store: AppStore, open: RwSignal<bool>) -> impl IntoView
                     </div>
                 }.into_any(),
                 Some(t) => view! {
-                    <p>"Token " <strong>{t.name.clone()}</strong> ", " {token::format_rights(t.role, t.grant)} ". " <strong>"Copy it now, it won\u{2019}t be shown again."</strong></p>
+                    <p>"Token " <strong>{t.name.clone()}</strong> ", " {token::format_rights(t.role, t.grant, &t.grants)} ". " <strong>"Copy it now, it won\u{2019}t be shown again."</strong></p>
                     <div data-testid="token-text"><CopyableCommand text=t.token.clone().unwrap_or_default() /></div>
                     <div class="dialog-foot"><button type="button" class="button primary" data-testid="token-done" on:click=move |_| open.set(false)>"Done"</button></div>
                 }.into_any(),

@@ -3,11 +3,11 @@
 use super::{expiry, revoke_action};
 use crate::data::resource;
 use crate::data::store::{AppStore, ConfirmPrompt};
-use crate::pure::format;
 use crate::pure::sort::SortExt;
+use crate::pure::{format, requirement::Requirement};
 use crate::ui::button::{ActionButton, confirm};
 use crate::ui::cell;
-use krakend_api::{JoinRole, JoinToken, JoinTokenList, Role};
+use krakend_api::{JoinRole, JoinToken, JoinTokenList, Permission};
 use leptos::prelude::*;
 
 /// Lists the join tokens, with the usable ones first.
@@ -42,6 +42,7 @@ fn table(store: AppStore, list: &JoinTokenList) -> AnyView {
 }
 
 fn row(store: AppStore, t: &JoinToken) -> impl IntoView + use<> {
+    let needs = Requirement::from(Permission::Administer).in_fleet(t.fleet.as_deref());
     let admits = match (t.role, &t.fleet) {
         (JoinRole::Manager, _) => "a manager".to_owned(),
         (JoinRole::Node, fleet) => format!("nodes of {}", fleet.as_deref().unwrap_or("any fleet")),
@@ -74,7 +75,7 @@ fn row(store: AppStore, t: &JoinToken) -> impl IntoView + use<> {
             <td class="hide-phone">{t.created_by.clone()}</td>
             <td>{expiry(store, Some(&t.expires_at), 0)}</td>
             <td class="hide-phone"><code title=t.id.clone()>{short}</code></td>
-            <td class="c-menu"><ActionButton store label="Revoke" required_role=Role::Admin class="danger small" testid="revoke-join" run=revoke /></td>
+            <td class="c-menu"><ActionButton store label="Revoke" needs class="danger small" testid="revoke-join" run=revoke /></td>
         </tr>
     }
 }

@@ -6,16 +6,16 @@ mod join;
 use crate::data::api;
 use crate::data::resource;
 use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt, LoginState};
-use crate::pure::event::StatusMark;
 use crate::pure::sort::SortExt;
 use crate::pure::{clock, format, route, token};
+use crate::pure::{event::StatusMark, requirement::Requirement};
 use crate::ui::button::{ActionButton, confirm};
 use crate::ui::cell;
 use crate::ui::command::CopyableCommand;
 use crate::ui::layout::PageHeader;
 use crate::ui::mark::MarkIcon;
 use gloo_net::http::Method;
-use krakend_api::{Role, Token, TokenList};
+use krakend_api::{Permission, Role, ScopedGrant, Token, TokenList};
 use leptos::prelude::*;
 use std::sync::Arc;
 
@@ -52,7 +52,7 @@ pub fn TokensPage(store: AppStore) -> impl IntoView {
             })
         })
     });
-    let actions = view! { <ActionButton store label="Create token" required_role=Role::Admin class="primary" testid="create-token" run=move || creating.set(true) /> }.into_any();
+    let actions = view! { <ActionButton store label="Create token" needs={Requirement::everywhere(Permission::Administer)} class="primary" testid="create-token" run=move || creating.set(true) /> }.into_any();
     view! {
         <PageHeader store title="Tokens" context=count actions />
         <div class="page-text cell"><p class="text">"Tokens are stored as hashes and shown only once. Revoking a token ends its sessions immediately. Every change made with it is in the " <a href="/events?tab=audit">"audit trail"</a> "."</p></div>
@@ -104,6 +104,15 @@ fn table(store: AppStore, list: &TokenList) -> impl IntoView + use<> {
     }
 }
 
+fn role_cell(shown: &Token) -> AnyView {
+    let teams = shown
+        .teams
+        .iter()
+        .map(|team| view! { " " <span class="tag">{format!("team {team}")}</span> });
+    view! { {token::format_rights(shown.role, shown.grant, &shown.grants)} {teams.collect_view()} }
+        .into_any()
+}
+
 fn row(store: AppStore, t: Token) -> impl IntoView {
     let is_own_token = store
         .login
@@ -134,18 +143,29 @@ fn row(store: AppStore, t: Token) -> impl IntoView {
             },
         );
     };
+    let (rights, fleets) = match ScopedGrant::beyond_one_role(&t.grants) {
+        Some(grants) => (
+            grants
+                .into_iter()
+                .map(|grant| view! { <div>{grant}</div> })
+                .collect_view()
+                .into_any(),
+            "as granted".to_owned(),
+        ),
+        None => (role_cell(&t), token::format_fleets(&t.fleets)),
+    };
     view! {
         <tr data-testid="token-row" data-name=t.name.clone()>
             <td class="wide"><strong title=format!("{} ({})", t.name, t.id)>{t.name.clone()}</strong> {is_own_token.then(|| view! { <span class="tag">"yours"</span> })}</td>
-            <td>{token::format_rights(t.role, t.grant)} {t.teams.iter().map(|team| view! { " " <span class="tag">{format!("team {team}")}</span> }).collect_view()}</td>
-            <td class="hide-phone" title=t.fleets.join(", ")>{token::format_fleets(&t.fleets)}
+            <td>{rights}</td>
+            <td class="hide-phone" title=t.fleets.join(", ")>{fleets}
                 {t.warning.map(|warning| view! { <span class="tag" title=format::capitalize(&warning)>"reads all"</span> })}
             </td>
             <td class="hide-phone">{limits.unwrap_or_else(|| "none".to_owned())}</td>
             <td class="hide-phone" title=format!("by {}", t.created_by)>{age(store, t.created_at.as_deref(), "unknown")}</td>
             <td class="hide-phone">{age(store, t.last_used_at.as_deref(), "not yet")}</td>
             <td>{expiry(store, t.expires_at.as_deref(), if t.exchanged { 0 } else { EXPIRY_WARNING_MS })}</td>
-            <td class="c-menu"><ActionButton store label="Revoke" required_role=Role::Admin class="danger small" testid="revoke" run=revoke /></td>
+            <td class="c-menu"><ActionButton store label="Revoke" needs={Requirement::everywhere(Permission::Administer)} class="danger small" testid="revoke" run=revoke /></td>
         </tr>
     }
 }

@@ -39,6 +39,8 @@ fn record(index: u64, action: &str) -> AuditRecord {
         previous_hash: String::new(),
         hash: String::new(),
         trail: None,
+        teams: Vec::new(),
+        served_changes: Vec::new(),
     }
 }
 

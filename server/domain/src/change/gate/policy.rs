@@ -12,7 +12,7 @@ use crate::{
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Submitter {
     pub identity: Option<Identity>,
-    /// A token with a grant belongs to a pipeline, which follows even a policy that is not enforced.
+    /// A caller who is no operator of the fleet follows even a policy that is not enforced.
     pub has_grant: bool,
     /// An admin's reason for overriding the enforced policy.
     pub override_reason: Option<String>,
@@ -47,7 +47,7 @@ impl ClusterState {
     ) -> Submitter {
         Submitter {
             identity: token.map(|token| self.identity(token)),
-            has_grant: token.is_some_and(|token| self.token_details(token).grant.is_some()),
+            has_grant: token.is_some_and(|token| self.grants(token).is_narrow_in(fleet)),
             override_reason: self.enforcement(fleet).and(override_reason).map(Into::into),
         }
     }

@@ -72,6 +72,7 @@ impl ApplyTransaction<'_> {
         if status == ChangeStatus::Served {
             self.lift_content_bar(fleet, &change.request);
             change.is_barred = false;
+            self.note_served(fleet, &change);
         }
         let kind = match (change.owner(), &status) {
             (Owner::Platform, _) => EventKind::ChangeAdvanced,

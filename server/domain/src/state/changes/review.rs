@@ -1,6 +1,5 @@
 //! Applies what people do with a change: approve, reject, cancel or retry it.
 
-use crate::change::PolicyBinding;
 use crate::state::{ApplyTransaction, ClusterState};
 use crate::{
     Approval, Change, ChangeContent, ChangeId, ChangeStatus, CommandError, EventKind, FleetName,
@@ -58,7 +57,7 @@ impl ApplyTransaction<'_> {
                 .identity
                 .as_ref()
                 .is_some_and(|identity| change.is_authored_by(identity));
-        if let Some(binding @ PolicyBinding::Enforced(_)) = self.state.binding(fleet, &approver)
+        if let Some(binding) = self.state.binding(fleet, &approver)
             && is_by_author
         {
             return Err(binding.error(fleet, PolicyViolation::OwnApproval));

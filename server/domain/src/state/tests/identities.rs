@@ -2,19 +2,19 @@
 
 use super::*;
 use crate::{
-    AccessSettings, Identity, IdentityCommand, NewToken, ResourceKey, SignInProvider, SignInRule,
-    TokenRole, TokenScope,
+    AccessSettings, Identity, IdentityCommand, NewToken, ResourceKey, SignInProviderV1,
+    SignInRuleV1, TokenRole, TokenScope,
     state::exchanged_tokens::{MAX_EXCHANGED_TOKENS, MAX_TOKENS_PER_IDENTITY},
 };
 
 const HOUR: u64 = 3_600_000;
 
-fn identity_command(command: IdentityCommand) -> Command {
+pub(super) fn identity_command(command: IdentityCommand) -> Command {
     Command::Identity(Box::new(command))
 }
 
-fn set_provider(audience: &str) -> Command {
-    let provider = SignInProvider {
+pub(super) fn set_provider(audience: &str) -> Command {
+    let provider = SignInProviderV1 {
         issuer: "https://issuer.example.com".into(),
         audience: audience.into(),
         browser: None,
@@ -27,8 +27,8 @@ fn set_provider(audience: &str) -> Command {
     })
 }
 
-fn set_rule(name: &str, role: Option<TokenRole>) -> Command {
-    let rule = role.map(|role| SignInRule {
+pub(super) fn set_rule(name: &str, role: Option<TokenRole>) -> Command {
+    let rule = role.map(|role| SignInRuleV1 {
         provider: "ci".into(),
         claims: [("sub".into(), vec![name.into()])].into(),
         role,
@@ -43,7 +43,7 @@ fn set_rule(name: &str, role: Option<TokenRole>) -> Command {
     })
 }
 
-fn derive(parent: u128, number: u128) -> Command {
+pub(super) fn derive(parent: u128, number: u128) -> Command {
     identity_command(IdentityCommand::DeriveToken {
         parent: Uuid::from_u128(parent),
         id: Uuid::from_u128(number),
@@ -53,7 +53,7 @@ fn derive(parent: u128, number: u128) -> Command {
 }
 
 impl TestCluster {
-    fn with_rules() -> Self {
+    pub(super) fn with_rules() -> Self {
         let mut group = Self::bootstrapped();
         group.apply_ok(set_provider("gateways"));
         for name in ["orders", "billing"] {
@@ -86,11 +86,11 @@ impl TestCluster {
         })
     }
 
-    fn exchange(&mut self, rule: &str, subject: &str, number: u128) {
+    pub(super) fn exchange(&mut self, rule: &str, subject: &str, number: u128) {
         self.apply_ok(self.exchange_command(rule, subject, number));
     }
 
-    fn has_token(&self, number: u128) -> bool {
+    pub(super) fn has_token(&self, number: u128) -> bool {
         self.state.token(Uuid::from_u128(number)).is_some()
     }
 }

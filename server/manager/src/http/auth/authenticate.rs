@@ -99,6 +99,11 @@ impl ApiCaller {
             Some(caller) => caller,
             None => Self::from_latest_state(api, sha256, &origin, deadline).await?,
         };
+        if !caller.details.is_exchanged()
+            && api.group.inspect(|state| session.predates_restore(state))
+        {
+            return Err(signed_out_error());
+        }
         Ok(Self {
             expires_ms: Some(
                 caller

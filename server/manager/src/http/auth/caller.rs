@@ -1,4 +1,4 @@
-//! An authenticated caller, and what its token may see and change.
+//! An authenticated caller, and the origin of its request.
 
 use std::{convert::Infallible, net::IpAddr, sync::Arc};
 
@@ -7,8 +7,8 @@ use axum::{
     http::{StatusCode, request::Parts},
 };
 use krakend_domain::{
-    AuditActor, AuditChannel, ClusterState, FleetName, TokenDetails, TokenGrant, TokenId,
-    TokenOrigin, TokenRecord, TokenRole, TokenScope,
+    AuditActor, AuditChannel, ClusterState, GrantSet, TokenDetails, TokenId, TokenOrigin,
+    TokenRecord, TokenScope,
 };
 use krakend_system::connection_limit::ConnectionSlot;
 use tokio::sync::OwnedSemaphorePermit;
@@ -29,14 +29,18 @@ pub struct ApiCaller {
     pub id: TokenId,
     /// Name of the token.
     pub name: String,
-    pub role: TokenRole,
+    /// The grants that admit this request. The guard and the handler drop the others, so that no
+    /// grant lends its rights to another's fleets or team.
+    pub grants: GrantSet,
+    /// All of the token's grants.
+    pub(super) token_grants: GrantSet,
     pub expires_ms: Option<u64>,
     /// Where the request came from, for the audit trail.
     pub origin: RequestOrigin,
-    /// The token's restrictions beyond its role: fleets and rate limits.
+    /// The token's rate limits.
     pub scope: Option<TokenScope>,
-    /// Whether the token sees nothing of the fleets outside its scope.
-    pub is_isolated: bool,
+    /// Whether the token is bound to fleets without being isolated.
+    pub reads_other_fleets: bool,
     pub details: TokenDetails,
     /// An admin's reason for overriding an enforced policy with this request.
     pub override_reason: Option<String>,
@@ -117,14 +121,16 @@ impl FromRequestParts<Arc<ApiContext>> for ApiCaller {
 
 impl ApiCaller {
     pub fn new(state: &ClusterState, token: &TokenRecord, origin: RequestOrigin) -> Self {
+        let grants = state.grants_of(token);
         Self {
             id: token.id,
             name: token.name.clone(),
-            role: token.role,
+            grants: grants.clone(),
+            token_grants: grants,
             expires_ms: token.expires_ms,
             origin,
             scope: state.token_scope(token.id).cloned(),
-            is_isolated: state.is_isolated(token.id),
+            reads_other_fleets: state.reads_other_fleets(token.id),
             details: state.token_details(token.id).clone(),
             override_reason: None,
             audited: !state.is_forming(),
@@ -139,131 +145,6 @@ impl ApiCaller {
             TokenOrigin::Login { parent } => parent,
             TokenOrigin::Static | TokenOrigin::SignIn { .. } => self.id,
         }
-    }
-
-    /// Whether the caller may read the request samples of all the fleet's endpoints.
-    pub fn may_see_clients(&self, fleet: &FleetName) -> bool {
-        self.may(Permission::Inspect)
-            && !self.is_team_member()
-            && self.require_in_scope(Some(fleet)).is_ok()
-    }
-
-    pub fn may(&self, permission: Permission) -> bool {
-        permission.is_held_by(self.role, self.details.grant)
-    }
-
-    pub fn require(&self, permission: Permission) -> Result<(), ApiError> {
-        if self.may(permission) {
-            return Ok(());
-        }
-        let held = match self.details.grant {
-            Some(grant) => format!("only the grant {}", grant.name()),
-            None => format!("the role {}", self.role.name()),
-        };
-        let needed = permission.role().name();
-        let alternative = match permission.grant() {
-            Some(grant) => format!(" or the grant {}", grant.name()),
-            None => String::new(),
-        };
-        let name = &self.name;
-        let detail =
-            format!("the token {name} has {held}; this needs the role {needed}{alternative}");
-        Err(ApiError::new(StatusCode::FORBIDDEN, "forbidden", detail))
-    }
-
-    /// The fleets that the token is bound to. Empty means all.
-    pub fn fleets(&self) -> &[FleetName] {
-        self.scope.as_ref().map_or(&[], |scope| &scope.fleets)
-    }
-
-    /// Whether the token's scope includes a fleet, or everything (`None`).
-    pub fn covers(&self, fleet: Option<&str>) -> bool {
-        let fleets = self.fleets();
-        fleets.is_empty() || fleets.iter().any(|own| Some(own.as_str()) == fleet)
-    }
-
-    /// Whether the token may read what belongs to a fleet. What belongs to none (`None`) can
-    /// mention any fleet, so an isolated token does not see it.
-    pub fn sees(&self, fleet: Option<&str>) -> bool {
-        !self.is_isolated || self.covers(fleet)
-    }
-
-    pub fn sees_fleet(&self, fleet: &FleetName) -> bool {
-        self.sees(Some(fleet.as_str()))
-    }
-
-    /// Rejects a read of a fleet that the token does not see.
-    pub fn require_visible(&self, fleet: Option<&FleetName>) -> Result<(), ApiError> {
-        if self.sees(fleet.map(FleetName::as_str)) {
-            return Ok(());
-        }
-        Err(self.outside_scope_error())
-    }
-
-    /// Rejects a change outside the token's fleets.
-    pub fn require_in_scope(&self, fleet: Option<&FleetName>) -> Result<(), ApiError> {
-        if self.covers(fleet.map(FleetName::as_str)) {
-            return Ok(());
-        }
-        Err(self.outside_scope_error())
-    }
-
-    fn outside_scope_error(&self) -> ApiError {
-        let names: Vec<_> = self.fleets().iter().map(FleetName::as_str).collect();
-        let name = &self.name;
-        let fleets = names.join(", ");
-        let detail = if self.is_isolated {
-            format!(
-                "the token {name} is isolated to {fleets}, and may neither read nor change anything else"
-            )
-        } else {
-            format!(
-                "the token {name} may only change {fleets}, and reads no data of other fleets' clients"
-            )
-        };
-        ApiError::new(StatusCode::FORBIDDEN, "outside-scope", detail)
-    }
-
-    /// Whether the token publishes only its teams' endpoints.
-    pub fn is_team_member(&self) -> bool {
-        !self.details.teams.is_empty()
-    }
-
-    /// The token's teams, separated by commas.
-    pub fn team_names(&self) -> String {
-        Vec::from_iter(self.details.teams.names()).join(", ")
-    }
-
-    /// Rejects a team's token that acts for another team, or for the platform (`None`).
-    pub fn require_team(&self, fleet: &FleetName, team: Option<&str>) -> Result<(), ApiError> {
-        if !self.is_team_member()
-            || team.is_some_and(|team| self.details.teams.includes(fleet, team))
-        {
-            return Ok(());
-        }
-        Err(self.team_only_error())
-    }
-
-    pub(super) fn team_only_error(&self) -> ApiError {
-        let detail = format!(
-            "the token {} acts only for team {} in its fleets, and this request is for another team, or lacks `--team`",
-            self.name,
-            self.team_names()
-        );
-        ApiError::new(StatusCode::FORBIDDEN, "outside-team", detail)
-    }
-
-    /// Whether the token may read a team's secrets and its clients' data.
-    pub fn may_inspect_team(&self, fleet: &FleetName, team: &str) -> bool {
-        self.may(Permission::Inspect)
-            || (self.may(Permission::Publish) && self.details.teams.includes(fleet, team))
-    }
-
-    /// Whether a person makes the request, so that a freeze does not block it. A token with a grant
-    /// belongs to a pipeline, whatever it claims.
-    pub fn is_attended(&self, claims_attendance: Option<bool>) -> bool {
-        self.details.grant != Some(TokenGrant::Publish)
-            && (self.origin.web || claims_attendance == Some(true))
     }
 
     /// Lets an admin's write override an enforced policy.
@@ -292,7 +173,7 @@ impl ApiCaller {
     pub fn audit_actor(&self) -> AuditActor {
         AuditActor {
             token_id: Some(self.id),
-            role: Some(self.role),
+            role: self.grants.iter().map(|grant| grant.kind.role()).max(),
             ..self.origin.audit_actor(&self.name)
         }
     }
@@ -304,7 +185,8 @@ impl ApiCaller {
         let is_signed_out = |session| api.shared.signed_out.contains(state, session);
         state.token(self.id).is_some()
             && !expired
-            && state.is_isolated(self.id) == self.is_isolated
+            && state.grants(self.id) == self.token_grants
+            && state.reads_other_fleets(self.id) == self.reads_other_fleets
             && !self.session.as_ref().is_some_and(is_signed_out)
     }
 }

@@ -57,7 +57,7 @@ pub async fn guard(State(context): State<GuardContext>, request: Request, next: 
     let Ok(origin) = RequestOrigin::from_request_parts(&mut parts, &api).await;
     let authenticated =
         ApiCaller::authenticate(&api, &parts.headers, &parts.method, origin.clone());
-    let caller = match authenticated.await {
+    let mut caller = match authenticated.await {
         Ok(caller) => caller,
         Err(error) => {
             let response = error.into_response();
@@ -74,7 +74,7 @@ pub async fn guard(State(context): State<GuardContext>, request: Request, next: 
         }
     };
     let mut fleet = None;
-    let response = match authorize(&api, operation, &caller, &mut parts, &mut fleet).await {
+    let response = match authorize(&api, operation, &mut caller, &mut parts, &mut fleet).await {
         Ok(()) => {
             parts.extensions.insert(caller.clone());
             next.run(Request::from_parts(parts, body)).await
@@ -89,7 +89,7 @@ pub async fn guard(State(context): State<GuardContext>, request: Request, next: 
 async fn authorize(
     api: &ApiContext,
     operation: &Operation,
-    caller: &ApiCaller,
+    caller: &mut ApiCaller,
     parts: &mut Parts,
     fleet: &mut Option<FleetName>,
 ) -> Result<(), ApiError> {
@@ -97,45 +97,17 @@ async fn authorize(
     if let Ok(target) = &target {
         *fleet = api.group.inspect(|state| target.fleet(state));
     }
-    check_permission(operation, caller)?;
-    if !caller.fleets().is_empty() {
+    caller.narrow_to_operation(operation)?;
+    if caller.grants.iter().any(|grant| !grant.fleets.is_empty()) {
         let target = target?;
         if fleet.is_none() && matches!(target, Target::Node(_) | Target::Incident(_)) {
             // This manager may not know of it yet.
             let deadline = deadline::for_authentication(&parts.headers);
             *fleet = read::find(api, deadline, |state| target.fleet(state)).await?;
         }
-        check_scope(operation, caller, fleet.as_ref())?;
+        caller.narrow_to_fleet(operation, fleet.as_ref())?;
     }
     reject_unknown_parameters(operation, parts.uri.query())
-}
-
-/// A team's token publishes and inspects only where the handler confines it to its team.
-fn check_permission(operation: &Operation, caller: &ApiCaller) -> Result<(), ApiError> {
-    if !caller.is_team_member() {
-        return caller.require(operation.permission);
-    }
-    match operation.permission {
-        Permission::Inspect if operation.is_for_teams() => caller.require(Permission::Publish),
-        Permission::Publish if !operation.is_for_teams() => Err(caller.team_only_error()),
-        permission => caller.require(permission),
-    }
-}
-
-fn check_scope(
-    operation: &Operation,
-    caller: &ApiCaller,
-    fleet: Option<&FleetName>,
-) -> Result<(), ApiError> {
-    match operation.scope {
-        Scope::Filtered | Scope::Metrics | Scope::Caller => Ok(()),
-        Scope::FleetClients => caller.require_in_scope(fleet),
-        _ if operation.is_write() => caller.require_in_scope(fleet),
-        Scope::Group => Ok(()),
-        Scope::AllFleets | Scope::Fleet | Scope::Node | Scope::Incident => {
-            caller.require_visible(fleet)
-        }
-    }
 }
 
 /// The resource in a request's path or query.

@@ -7,5 +7,6 @@ pub mod forwarded;
 pub mod guard;
 pub mod permission;
 pub mod request_log;
+mod rights;
 pub mod signed_out;
 pub mod ticket;

@@ -1,52 +1,53 @@
 //! The permission and the scope that an operation requires of a token.
 
-use krakend_domain::{TokenGrant, TokenRole};
+use krakend_domain::{Grant, GrantKind};
 
-/// A class of operations that a token may or may not perform.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Permission {
-    /// Needs no token.
-    Public,
-    /// Reads state and statistics, without secrets.
-    Read,
-    /// Checks and compares documents.
-    Check,
-    /// Publishes, rolls back, pauses and aborts.
-    Publish,
-    /// Reads secrets, logs, audit records and clients' data.
-    Inspect,
-    /// Manages fleets, rollouts, nodes, API keys and incidents.
-    Operate,
-    /// Manages tokens, sign-in, managers, destinations and the licence.
-    Administer,
+pub use krakend_api::Permission;
+
+/// The narrowest kinds of grants that have a permission.
+pub fn narrowest_kinds(permission: Permission) -> &'static [GrantKind] {
+    match permission {
+        Permission::Public | Permission::Read => &[GrantKind::Viewer],
+        Permission::Check => &[GrantKind::Check],
+        Permission::Publish => &[GrantKind::Publish],
+        Permission::Respond => &[GrantKind::Member],
+        Permission::Review => &[GrantKind::Review],
+        Permission::Audit => &[GrantKind::Audit, GrantKind::Member],
+        Permission::Inspect | Permission::Operate => &[GrantKind::Operator],
+        Permission::Administer => &[GrantKind::Admin],
+    }
 }
 
-impl Permission {
-    /// The lowest role that has this permission.
-    pub fn role(self) -> TokenRole {
-        match self {
-            Self::Public | Self::Read => TokenRole::Viewer,
-            Self::Check | Self::Publish | Self::Inspect | Self::Operate => TokenRole::Operator,
-            Self::Administer => TokenRole::Admin,
-        }
-    }
+pub fn kind_has(kind: GrantKind, permission: Permission) -> bool {
+    narrowest_kinds(permission)
+        .iter()
+        .any(|needed| kind.includes(*needed))
+}
 
-    /// The narrowest grant that has this permission, if any has.
-    pub fn grant(self) -> Option<TokenGrant> {
-        match self {
-            Self::Public | Self::Read | Self::Check => Some(TokenGrant::Check),
-            Self::Publish => Some(TokenGrant::Publish),
-            Self::Inspect | Self::Operate | Self::Administer => None,
-        }
+/// Like [`kind_has`], but whoever publishes for one team also inspects that team.
+pub fn grant_has(grant: &Grant, permission: Permission) -> bool {
+    match permission {
+        Permission::Inspect if grant.team.is_some() => kind_has(grant.kind, Permission::Publish),
+        permission => kind_has(grant.kind, permission),
     }
+}
 
-    /// Whether a token has this permission. A grant replaces the role.
-    pub fn is_held_by(self, role: TokenRole, grant: Option<TokenGrant>) -> bool {
-        match grant {
-            Some(grant) => self.grant().is_some_and(|needed| grant >= needed),
-            None => role >= self.role(),
+/// Such as `the role operator or the grant review`, with each name between `quote`s.
+pub fn describe_need(permission: Permission, quote: &str) -> String {
+    let role = format!("the role {quote}{}{quote}", lowest_role(permission).name());
+    match narrowest_kinds(permission).first() {
+        Some(kind) if !kind.is_role() => {
+            format!("{role} or the grant {quote}{}{quote}", kind.name())
         }
+        _ => role,
     }
+}
+
+pub fn lowest_role(permission: Permission) -> GrantKind {
+    let mut roles = [GrantKind::Viewer, GrantKind::Operator].into_iter();
+    roles
+        .find(|role| kind_has(*role, permission))
+        .unwrap_or(GrantKind::Admin)
 }
 
 /// The part of the installation that an operation concerns.
@@ -77,24 +78,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_role_and_grant_has_exactly_its_permissions() {
-        use Permission::{Administer, Check, Inspect, Operate, Publish, Read};
-        let held = |role, grant| {
-            let mut all = vec![Read, Check, Publish, Inspect, Operate, Administer];
-            all.retain(|permission| permission.is_held_by(role, grant));
-            all
-        };
-        let operator = [Read, Check, Publish, Inspect, Operate];
-        assert_eq!(held(TokenRole::Viewer, None), [Read]);
-        assert_eq!(held(TokenRole::Operator, None), operator);
-        assert_eq!(held(TokenRole::Admin, None).len(), 6);
-        assert_eq!(
-            held(TokenRole::Viewer, Some(TokenGrant::Check)),
-            [Read, Check]
-        );
-        assert_eq!(
-            held(TokenRole::Operator, Some(TokenGrant::Publish)),
-            [Read, Check, Publish]
-        );
+    fn each_kind_has_exactly_its_permissions() {
+        let operator = "read check publish respond review audit inspect operate";
+        for (kind, expected) in [
+            (GrantKind::Viewer, "read"),
+            (GrantKind::Check, "read check"),
+            (GrantKind::Publish, "read check publish"),
+            (GrantKind::Member, "read check publish respond audit"),
+            (GrantKind::Review, "read review"),
+            (GrantKind::Audit, "read audit"),
+            (GrantKind::Operator, operator),
+            (GrantKind::Admin, &format!("{operator} administer")),
+        ] {
+            let held = Permission::ALL
+                .into_iter()
+                .filter(|permission| kind_has(kind, *permission));
+            assert_eq!(
+                Vec::from_iter(held.map(Permission::name)).join(" "),
+                expected
+            );
+        }
     }
 }

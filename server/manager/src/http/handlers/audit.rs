@@ -10,7 +10,9 @@ use axum::{
 };
 use bytes::Bytes;
 use krakend_api as api;
-use krakend_domain::{AuditChain, AuditRecord, AuditTrail, ClusterState, FleetName, WatchTopic};
+use krakend_domain::{
+    AuditChain, AuditRecord, AuditTrail, ClusterState, FleetName, ServedChange, WatchTopic,
+};
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
@@ -41,7 +43,7 @@ pub struct AuditQuery {
     fleet: Option<String>,
     /// Only return records by this actor: a token's name or id, or a manager's name
     actor: Option<String>,
-    /// Only return records of this action, for example `publish`
+    /// Only return records of this action, for example `publish`. `serve` finds all that have `served_changes`
     action: Option<String>,
     /// Start of the time range, inclusive
     #[param(format = DateTime)]
@@ -87,8 +89,7 @@ impl AuditQuery {
 
 struct AuditFilter {
     trails: &'static [AuditTrail],
-    /// The only fleets whose records an isolated token sees.
-    visible_fleets: Option<Vec<FleetName>>,
+    caller: ApiCaller,
     fleet: Option<String>,
     actor: Option<String>,
     action: Option<String>,
@@ -103,7 +104,7 @@ impl AuditFilter {
     fn from_query(query: &AuditQuery, caller: &ApiCaller) -> Result<Self, ApiError> {
         Ok(Self {
             trails: query.trails(),
-            visible_fleets: caller.is_isolated.then(|| caller.fleets().to_vec()),
+            caller: caller.clone(),
             fleet: query.fleet.clone(),
             actor: query.actor.clone(),
             action: query.action.clone(),
@@ -114,37 +115,33 @@ impl AuditFilter {
         })
     }
 
-    fn is_visible(&self, record: &AuditRecord) -> bool {
-        let Some(fleets) = &self.visible_fleets else {
-            return true;
-        };
-        record
-            .fleet
-            .as_ref()
-            .is_some_and(|fleet| fleets.contains(fleet))
-    }
-
     /// The number of retained records that the caller may see in the selected trails.
     fn visible_count(&self, state: &ClusterState) -> usize {
         let chains = self.trails.iter().map(|trail| state.audit_chain(*trail));
-        match self.visible_fleets {
-            None => chains.map(AuditChain::record_count).sum(),
-            Some(_) => chains
-                .flat_map(|chain| chain.records_from(0))
-                .filter(|record| self.is_visible(record))
-                .count(),
+        if self
+            .caller
+            .grants_that_see(None)
+            .any(|grant| grant.team.is_none())
+        {
+            return chains.map(AuditChain::record_count).sum();
         }
+        let records = chains.flat_map(|chain| chain.records_from(0));
+        records
+            .filter(|record| is_visible(&self.caller, record))
+            .count()
     }
 
     fn matches(&self, record: &AuditRecord) -> bool {
-        let field_matches =
-            |wanted: &Option<String>, actual: &str| wanted.as_ref().is_none_or(|it| it == actual);
+        let has_action = |wanted: &String| {
+            *wanted == record.action
+                || (wanted == AuditRecord::SERVE_ACTION && !record.served.is_empty())
+        };
         let actor = |wanted: &String| {
             let id = record.actor.token_id.map(|id| id.to_string());
             *wanted == record.actor.name || Some(wanted) == id.as_ref()
         };
-        self.is_visible(record)
-            && field_matches(&self.action, &record.action)
+        is_visible(&self.caller, record)
+            && self.action.as_ref().is_none_or(has_action)
             && self.actor.as_ref().is_none_or(actor)
             && match (&self.fleet, &record.fleet) {
                 (None, _) => true,
@@ -158,6 +155,17 @@ impl AuditFilter {
                     .as_ref()
                     .is_none_or(|text| contains_text(record, text)))
     }
+}
+
+/// A team's grant sees only the records that concern that team.
+pub fn is_visible(caller: &ApiCaller, record: &AuditRecord) -> bool {
+    let mut grants = caller.grants_that_see(record.fleet.as_ref().map(FleetName::as_str));
+    grants.any(|grant| {
+        grant
+            .team
+            .as_ref()
+            .is_none_or(|team| record.teams.contains(team))
+    })
 }
 
 fn contains_text(record: &AuditRecord, text: &str) -> bool {
@@ -334,7 +342,7 @@ pub async fn verify(
     Ok(json_response(&view, body))
 }
 
-fn to_api_record(
+pub fn to_api_record(
     state: &ClusterState,
     trail: AuditTrail,
     record: &AuditRecord,
@@ -363,5 +371,16 @@ fn to_api_record(
             .to_string(),
         trail: (trail != AuditTrail::Writes).then(|| trail.name().into()),
         hash: record.hash.to_string(),
+        teams: record.teams.clone(),
+        served_changes: record.served.iter().map(to_api_served).collect(),
+    }
+}
+
+fn to_api_served(change: &ServedChange) -> api::ServedChange {
+    api::ServedChange {
+        id: change.id.to_string(),
+        team: change.team.clone(),
+        version: change.version,
+        commit: change.commit.clone(),
     }
 }

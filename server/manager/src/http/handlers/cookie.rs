@@ -15,7 +15,7 @@ use axum::{
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use hmac::{Hmac, KeyInit, Mac};
 use krakend_api::{LoginRequest, Session};
-use krakend_domain::{Command, Digest};
+use krakend_domain::{ClusterState, Command, Digest};
 use sha2::Sha256;
 
 use crate::{
@@ -238,6 +238,15 @@ pub struct SessionCookie {
 impl SessionCookie {
     pub fn session_id(&self) -> BrowserSessionId {
         BrowserSessionId::new(&self.sha256, self.expires_s)
+    }
+
+    /// Whether a session with a static token began before the last restore, which has lost the
+    /// sign-outs after its backup.
+    pub fn predates_restore(&self, state: &ClusterState) -> bool {
+        let began_s = self.expires_s.saturating_sub(SESSION_LIFETIME_S);
+        state
+            .last_restore()
+            .is_some_and(|former| began_s < former.ended_ms / 1000)
     }
 
     /// The value of the `Set-Cookie` header that gives a browser this session.

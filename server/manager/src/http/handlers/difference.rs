@@ -133,7 +133,7 @@ pub async fn between(
 )]
 pub async fn diff_document(
     State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
+    mut caller: ApiCaller,
     FleetPath(fleet): FleetPath,
     Query(query): Query<DiffQuery>,
     headers: HeaderMap,
@@ -146,7 +146,7 @@ pub async fn diff_document(
         ));
     }
     check_document_size(&api, &body)?;
-    caller.require_team(&fleet, query.team.as_deref())?;
+    caller.narrow_to_owner(Some(&fleet), query.team.as_deref())?;
     let context = HttpPublishContext::new(&api, &caller, &headers);
     let view = linearizable(&api, request_deadline(&headers)?).await?;
     require_fleet(&view.state, &fleet)?;

@@ -242,6 +242,14 @@ pub async fn unsilence(Path(id): Path<String>, write: WriteRequest) -> Result<Re
 /// Proposes an operator's command, and responds with the changed incident.
 async fn change(write: &WriteRequest, command: IncidentCommand) -> Result<Response, ApiError> {
     let id = command.operator_target().unwrap_or_default();
+    if write.caller.is_team_member() {
+        // An incident's labels never change, so this check cannot be outdated.
+        let state = write.view().await?.state;
+        let fleet = state.incident(id)?.key.fleet.as_ref();
+        write
+            .caller
+            .require_owner(fleet, state.team_of_incident(id))?;
+    }
     let fingerprint = postcard::to_stdvec(&command).unwrap_or_default();
     let command = Command::Incident(Box::new(command));
     let written = write.propose(&[b"incident", &fingerprint], command).await?;

@@ -68,6 +68,7 @@ pub async fn install(write: WriteRequest, body: Bytes) -> Result<Response, ApiEr
         api,
         caller,
         headers,
+        ..
     } = &write;
     let install = parse_body(&body)?;
     let verified = match licensing::collect_votes(&api.licensing, &install.token).await {

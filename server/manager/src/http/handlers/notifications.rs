@@ -13,7 +13,7 @@ use axum::{
 use krakend_api as api;
 use krakend_domain::{
     ClusterState, Command, CommandError, Destination, DestinationConfig, NotificationCommand,
-    ResourceKey, TokenRole, WatchTopic, is_label_key,
+    ResourceKey, WatchTopic, is_label_key,
 };
 
 use super::retain::RetainQuery;
@@ -21,7 +21,7 @@ use crate::{
     clock::{group_time_ms, rfc3339},
     http::{
         ApiContext,
-        auth::caller::ApiCaller,
+        auth::{caller::ApiCaller, permission::Permission},
         body::parse_json_object,
         middleware::deadline::request_deadline,
         openapi::common,
@@ -44,7 +44,9 @@ fn to_api(
     let config = &destination.config;
     let uri: http::Uri = config.url.0.parse().unwrap_or_default();
     // Some services put the secret into the host name.
-    let host = uri.authority().filter(|_| caller.role == TokenRole::Admin);
+    let host = uri
+        .authority()
+        .filter(|_| may_read_as(caller, Permission::Administer, destination));
     let routing = state.destination_routing(name).unwrap_or_default();
     api::Destination {
         name: name.into(),
@@ -72,13 +74,15 @@ fn find<'s>(state: &'s ClusterState, name: &str) -> Result<&'s Destination, ApiE
         .ok_or_else(|| CommandError::NoSuchDestination(name.into()))?)
 }
 
-/// An isolated token sees a destination only if it receives nothing but the token's fleets.
-fn is_visible(caller: &ApiCaller, destination: &Destination) -> bool {
+/// An isolated grant reaches a destination only if that receives nothing but the grant's fleets.
+fn may_read_as(caller: &ApiCaller, permission: Permission, destination: &Destination) -> bool {
     let fleets = &destination.config.fleets;
     if fleets.is_empty() {
-        return caller.sees(None);
+        return caller.may_read_as(permission, None);
     }
-    fleets.iter().all(|fleet| caller.sees_fleet(fleet))
+    fleets
+        .iter()
+        .all(|fleet| caller.may_read_as(permission, Some(fleet.as_str())))
 }
 
 fn bad_destination(detail: impl Into<String>) -> ApiError {
@@ -107,7 +111,7 @@ pub async fn list(
     let visible = view
         .state
         .destinations()
-        .filter(|(_, destination)| is_visible(&caller, destination));
+        .filter(|(_, destination)| may_read_as(&caller, Permission::Read, destination));
     let (page, next_cursor) = query.page(visible, |(name, _)| (*name).clone());
     let destinations = page
         .into_iter()
@@ -138,7 +142,7 @@ pub async fn show(
     let resource = ResourceKey::Destination(name.clone());
     let view = read.view(&resource).await?;
     let destination = find(&view.state, &name)?;
-    if !is_visible(&caller, destination) {
+    if !may_read_as(&caller, Permission::Read, destination) {
         return Err(CommandError::NoSuchDestination(name).into());
     }
     Ok(read.respond(

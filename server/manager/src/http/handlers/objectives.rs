@@ -32,9 +32,13 @@ use crate::{
         server::workers::run_blocking,
     },
     incidents::{
-        objectives::{parse_objective, to_api_budget, to_api_definition, unmatched_patterns},
+        objectives::{
+            label_that_pages_others, owning_team, parse_objective, to_api_budget,
+            to_api_definition, unmatched_patterns,
+        },
         to_api_severity,
     },
+    propose::Precondition,
     publishing::require_fleet,
 };
 
@@ -56,6 +60,41 @@ pub fn set_command(fleet: &FleetName, name: &str, objective: Option<Objective>) 
         name: name.into(),
         objective,
     }))
+}
+
+/// A team's member changes only objectives of that team's endpoints, which page nobody else.
+async fn confine_to_team(
+    write: &mut WriteRequest,
+    fleet: &FleetName,
+    name: &str,
+    new: Option<&Objective>,
+) -> Result<(), ApiError> {
+    if !write.caller.is_team_member() {
+        return Ok(());
+    }
+    let state = write.view().await?.state;
+    let stored = state.objective(fleet, name).map(AsRef::as_ref);
+    for objective in stored.into_iter().chain(new) {
+        let team = owning_team(&state, fleet, objective);
+        write.caller.narrow_to_owner(Some(fleet), team).map_err(|mut error| {
+            error.0.detail += ". A team's objective lists only endpoints under its prefixes, and has no other `team` label";
+            error
+        })?;
+    }
+    if let Some(new) = new
+        && let Some(label) = label_that_pages_others(&state, fleet, name, new)
+    {
+        let detail = format!(
+            "a destination that is not the team's selects incidents by the label `{label}` of this objective: change that label, or ask an operator"
+        );
+        return Err(ApiError::new(StatusCode::FORBIDDEN, "outside-team", detail));
+    }
+    let resource = ResourceKey::Objective(fleet.clone(), name.into());
+    write.based_on = Some(Precondition {
+        revision: state.revision(&resource),
+        resource,
+    });
+    Ok(())
 }
 
 fn unmatched(
@@ -178,7 +217,7 @@ pub async fn show(
 )]
 pub async fn set(
     FleetItemPath(fleet, name): FleetItemPath,
-    write: WriteRequest,
+    mut write: WriteRequest,
     body: Bytes,
 ) -> Result<Response, ApiError> {
     if !is_label_key(&name) {
@@ -186,7 +225,9 @@ pub async fn set(
             "an objective's name has 1 to 63 letters, digits, dots, hyphens or underscores",
         ));
     }
-    let command = set_command(&fleet, &name, Some(parse_body(&body)?));
+    let objective = parse_body(&body)?;
+    confine_to_team(&mut write, &fleet, &name, Some(&objective)).await?;
+    let command = set_command(&fleet, &name, Some(objective));
     let resource = ResourceKey::Objective(fleet.clone(), name.clone());
     let written = write.set(resource, &body, command).await?;
     let state = write.view().await?.state;
@@ -203,8 +244,9 @@ pub async fn set(
 )]
 pub async fn remove(
     FleetItemPath(fleet, name): FleetItemPath,
-    write: WriteRequest,
+    mut write: WriteRequest,
 ) -> Result<Response, ApiError> {
+    confine_to_team(&mut write, &fleet, &name, None).await?;
     let command = set_command(&fleet, &name, None);
     write
         .remove(ResourceKey::Objective(fleet, name), command)

@@ -166,7 +166,7 @@ fn confine_to_teams(
             return Ok(());
         }
     }
-    caller.require_team(&search.fleet, named)
+    caller.require_owner(Some(&search.fleet), named)
 }
 
 /// Count the failed calls to backends, and the gateway's own rejections, by their cause

@@ -11,7 +11,9 @@ use axum::{
 };
 use krakend_alerting::matches_incident;
 use krakend_api as api;
-use krakend_domain::{AlertingCommand, ClusterState, Command, FleetName, LabelSilence, WatchTopic};
+use krakend_domain::{
+    AlertingCommand, ClusterState, Command, FleetName, LabelMatchers, LabelSilence, WatchTopic,
+};
 
 use super::incidents::{parse_time, silence_duration_ms};
 use crate::{
@@ -38,6 +40,18 @@ fn bad_silence(detail: impl Into<String>) -> ApiError {
 
 fn is_visible(caller: &ApiCaller, silence: &LabelSilence) -> bool {
     caller.sees(silence.matchers.fleet().as_ref().map(FleetName::as_str))
+}
+
+/// A silence must name the caller's fleet and team, or it could mute another's pager.
+fn require_own_labels(caller: &ApiCaller, matchers: &LabelMatchers) -> Result<(), ApiError> {
+    let fleet = matchers.fleet();
+    let checked = caller
+        .require_in_scope(fleet.as_ref())
+        .and_then(|()| caller.require_owner(fleet.as_ref(), matchers.team()));
+    checked.map_err(|mut error| {
+        error.0.detail += ". A silence names them with the labels `fleet` and `team`";
+        error
+    })
 }
 
 fn to_api(state: &ClusterState, id: u64, silence: &LabelSilence) -> api::Silence {
@@ -112,7 +126,7 @@ pub async fn add(write: WriteRequest, body: Bytes) -> Result<Response, ApiError>
     let matchers =
         parse_matchers(request.labels).map_err(|error| bad_silence(error.to_string()))?;
     let fleet = matchers.fleet();
-    write.caller.require_in_scope(fleet.as_ref())?;
+    require_own_labels(&write.caller, &matchers)?;
     if matchers.0.is_empty() {
         return Err(bad_silence(
             "a silence needs at least one label, such as `host` or `fleet`",
@@ -168,11 +182,10 @@ pub async fn end(Path(id): Path<String>, write: WriteRequest) -> Result<Response
     let state = write.view().await?.state;
     // A silence's labels never change, so this check cannot be outdated. The request for one that is
     // gone may be a retry.
-    let fleet = state
+    let matchers = state
         .label_silence(id)
-        .ok()
-        .and_then(|silence| silence.matchers.fleet());
-    write.caller.require_in_scope(fleet.as_ref())?;
+        .map(|silence| silence.matchers.clone());
+    require_own_labels(&write.caller, &matchers.unwrap_or_default())?;
     let command = Command::Alerting(Box::new(AlertingCommand::EndSilence { id }));
     let written = write
         .propose(&[b"DELETE silence", &id.to_be_bytes()], command)

@@ -1,6 +1,6 @@
 //! Handlers that list, create and revoke API tokens.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use axum::{
     Json,
@@ -11,7 +11,7 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    ClusterState, Command, CommandError, CommandOutput, IdentityCommand, NewToken, TeamMemberships,
+    ClusterState, Command, CommandError, CommandOutput, Grant, GrantSet, IdentityCommand, NewToken,
     TokenRecord, TokenRole, TokenScope, WatchTopic,
 };
 use serde::Deserialize;
@@ -35,12 +35,14 @@ use crate::{
         to_api,
         write::{self, CommittedWrite},
     },
+    sign_in,
 };
 
 const MAX_TTL_S: u64 = 366 * 86_400;
 
 /// Maximum number of fleets that a token can be restricted to.
 const MAX_SCOPE_FLEETS: usize = 100;
+const MAX_GRANTS: usize = 100;
 
 /// The new token's name, role and optional restrictions
 #[derive(Deserialize, ToSchema)]
@@ -51,6 +53,10 @@ struct CreateTokenRequest {
     role: Option<api::Role>,
     /// Replaces `role`, and implies `isolated`. Needs feature level 13
     grant: Option<api::Grant>,
+    /// Replaces `role`, `grant`, `team` and `fleets`, and implies `isolated`. The grants add up. Needs feature level 14
+    #[serde(default)]
+    #[schema(max_items = 100)]
+    grants: Vec<api::ScopedGrant>,
     /// The only team for which the token acts. Takes no `role`; `grant` defaults to `publish`
     #[schema(pattern = "^[a-z0-9][a-z0-9-]{0,62}$")]
     team: Option<String>,
@@ -145,7 +151,7 @@ pub fn to_api_token(state: &ClusterState, token: &TokenRecord) -> api::Token {
     let scope = state.token_scope(token.id).cloned().unwrap_or_default();
     let details = state.token_details(token.id);
     let isolated = state.is_isolated(token.id);
-    let reads_other_fleets = !scope.fleets.is_empty() && !isolated;
+    let reads_other_fleets = state.reads_other_fleets(token.id);
     api::Token {
         id: token.id.to_string(),
         name: token.name.clone(),
@@ -158,6 +164,11 @@ pub fn to_api_token(state: &ClusterState, token: &TokenRecord) -> api::Token {
         isolated,
         grant: details.grant.map(to_api::grant),
         teams: details.teams.names().map(Into::into).collect(),
+        grants: state
+            .grants_of(token)
+            .iter()
+            .map(to_api::scoped_grant)
+            .collect(),
         created_at: details.created_ms.map(rfc3339),
         last_used_at: details.last_used_ms.map(rfc3339),
         exchanged: details.is_exchanged(),
@@ -192,6 +203,71 @@ fn parse_scope(params: &CreateTokenRequest) -> Result<Option<TokenScope>, ApiErr
     }))
 }
 
+fn parse_grants(params: &CreateTokenRequest) -> Result<GrantSet, ApiError> {
+    let malformed = |detail: String| ApiError::bad_request("malformed", detail);
+    let to_grant = |kind, team: &Option<String>, fleets: &[String]| {
+        let fleets = fleets.iter().map(|name| parse_fleet_name(name));
+        Ok(Grant {
+            kind,
+            team: team.clone(),
+            fleets: fleets.collect::<Result<_, ApiError>>()?,
+        })
+    };
+    if params.grants.is_empty() {
+        let kind = sign_in::released_kind(params.role, params.grant, params.team.as_deref());
+        let kind = kind.map_err(|error| malformed(error.to_string()))?;
+        return [to_grant(kind, &params.team, &params.fleets)]
+            .into_iter()
+            .collect();
+    }
+    if params.role.is_some()
+        || params.grant.is_some()
+        || params.team.is_some()
+        || !params.fleets.is_empty()
+    {
+        return Err(malformed(
+            "`grants` replaces `role`, `grant`, `team` and `fleets`: leave those out".into(),
+        ));
+    }
+    if params.grants.len() > MAX_GRANTS
+        || params
+            .grants
+            .iter()
+            .any(|grant| grant.fleets.len() > MAX_SCOPE_FLEETS)
+    {
+        let detail = format!(
+            "a token has at most {MAX_GRANTS} grants, each with at most {MAX_SCOPE_FLEETS} fleets"
+        );
+        return Err(ApiError::bad_request("bad-limits", detail));
+    }
+    let grants = params.grants.iter().map(|grant| {
+        let kind = sign_in::parse_kind(&grant.kind, grant.team.as_deref());
+        to_grant(
+            kind.map_err(|error| malformed(error.to_string()))?,
+            &grant.team,
+            &grant.fleets,
+        )
+    });
+    grants.collect()
+}
+
+fn require_teams(state: &ClusterState, grants: &GrantSet) -> Result<(), ApiError> {
+    for team in grants.iter().filter_map(|grant| grant.team.as_ref()) {
+        if state
+            .fleets()
+            .all(|fleet| state.team(&fleet.name, team).is_none())
+        {
+            let detail = format!("no fleet has a team {team:?}: add it first with `teams set`");
+            return Err(ApiError::new(
+                StatusCode::UNPROCESSABLE_ENTITY,
+                "bad-team",
+                detail,
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// Create an API token
 #[utoipa::path(
     post,
@@ -209,7 +285,7 @@ pub async fn create(
 ) -> Result<Response, ApiError> {
     let params: CreateTokenRequest = parse_json(
         &body,
-        "{\"name\", \"role\": viewer|operator|admin or \"grant\": check|publish, \"team\"?, \"ttl_s\"?, \"fleets\"?, \"isolated\"?, \"requests_per_s\"?, \"concurrent\"?}",
+        "{\"name\", \"role\": viewer|operator|admin or \"grant\": check|publish or \"grants\", \"team\"?, \"ttl_s\"?, \"fleets\"?, \"isolated\"?, \"requests_per_s\"?, \"concurrent\"?}",
     )?;
     if !(1..=100).contains(&params.name.chars().count()) {
         return Err(ApiError::bad_request(
@@ -218,10 +294,12 @@ pub async fn create(
         ));
     }
     let scope = parse_scope(&params)?;
-    let rights = crate::sign_in::rights(params.role, params.grant, params.team.as_deref());
-    let (role, grant) =
-        rights.map_err(|error| ApiError::bad_request("malformed", error.to_string()))?;
-    if params.isolated && params.fleets.is_empty() {
+    let grants = parse_grants(&params)?;
+    api.group.inspect(|state| require_teams(state, &grants))?;
+    let is_isolated = params.isolated
+        || !params.grants.is_empty()
+        || grants.iter().any(|grant| !grant.kind.is_role());
+    if params.isolated && params.fleets.is_empty() && params.grants.is_empty() {
         return Err(ApiError::bad_request(
             "bad-limits",
             "an isolated token needs `fleets`",
@@ -233,7 +311,7 @@ pub async fn create(
     let mut record = TokenRecord {
         id,
         name: params.name,
-        role,
+        role: grants.single_role().role,
         sha256: token_digest(&text),
         created_by: caller.name.clone(),
         expires_ms: params
@@ -241,32 +319,10 @@ pub async fn create(
             .map(|ttl_s| expiry_from_ttl(&api, ttl_s))
             .transpose()?,
     };
-    let mut teams = TeamMemberships::default();
-    if let Some(team) = &params.team {
-        let exists = api.group.inspect(|state| {
-            let mut fleets = state.fleets();
-            fleets.any(|fleet| state.team(&fleet.name, team).is_some())
-        });
-        if !exists {
-            let detail = format!("no fleet has a team {team:?}: add it first with `teams set`");
-            return Err(ApiError::new(
-                StatusCode::UNPROCESSABLE_ENTITY,
-                "bad-team",
-                detail,
-            ));
-        }
-        // The token's scope names its fleets.
-        teams.add(team, BTreeSet::new());
-    }
     let command = match scope {
-        scope if params.isolated || grant.is_some() => {
-            identity_command(IdentityCommand::CreateToken(NewToken {
-                record: record.clone(),
-                scope: scope.unwrap_or_default(),
-                is_isolated: true,
-                grant,
-                teams,
-            }))
+        scope if is_isolated => {
+            let token = NewToken::with_grants(record.clone(), scope.unwrap_or_default(), &grants);
+            identity_command(IdentityCommand::create_token(token, grants))
         }
         None => Command::CreateToken(record.clone()),
         Some(scope) => Command::CreateScopedToken {
@@ -342,7 +398,7 @@ pub fn created_token(written: &CommittedWrite) -> Result<(Uuid, Option<u64>), Ap
     responses((status = 204)),
 )]
 pub async fn revoke(Path(id): Path<Uuid>, write: WriteRequest) -> Result<Response, ApiError> {
-    if !write.caller.fleets().is_empty() {
+    if write.caller.is_bound_to_fleets() {
         let state = write.view().await?.state;
         write
             .caller

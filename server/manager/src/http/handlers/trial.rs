@@ -56,7 +56,7 @@ pub async fn run(
     let shape =
         "{\"document\", \"method\", \"target\", \"headers\"?, \"body\"?, \"team\"?, \"node\"?}";
     let mut params: api::TrialRequest = parse_json_object(&body, shape)?;
-    caller.require_team(&fleet, params.team.as_deref())?;
+    caller.require_owner(Some(&fleet), params.team.as_deref())?;
     let request = encode_request(&params)?;
     let draft = Bytes::from(std::mem::take(&mut params.document));
     check_document_size(&api, &draft)?;

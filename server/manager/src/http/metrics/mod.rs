@@ -81,7 +81,7 @@ fn render(api: &ApiContext, caller: Option<&ApiCaller>, only_fleet: Option<&Flee
     };
     let state = api.group.stale().state;
     // The group's own metrics count the nodes and the writes of all fleets.
-    let has_group_metrics = only_fleet.is_none() && caller.is_none_or(|caller| !caller.is_isolated);
+    let has_group_metrics = only_fleet.is_none() && caller.is_none_or(|caller| caller.sees(None));
     let mut registry = if has_group_metrics {
         group_registry(api)
     } else {

@@ -1,11 +1,8 @@
-//! Names permissions and scopes, and generates the handbook's table of them.
+//! Names the scopes, and generates the handbook's table of permissions.
 
 use std::fmt::Write as _;
 
-use crate::http::{
-    auth::permission::{Permission, Scope},
-    routes::OPERATIONS,
-};
+use crate::http::{auth::permission::Scope, routes::OPERATIONS};
 
 const PAGE: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
@@ -13,18 +10,6 @@ const PAGE: &str = concat!(
 );
 /// The page is written by hand up to this line.
 const MARKER: &str = "<!-- `cargo xtask reference` generates the rest of this page. -->\n";
-
-pub fn permission_name(permission: Permission) -> &'static str {
-    match permission {
-        Permission::Public => "public",
-        Permission::Read => "read",
-        Permission::Check => "check",
-        Permission::Publish => "publish",
-        Permission::Inspect => "inspect",
-        Permission::Operate => "operate",
-        Permission::Administer => "administer",
-    }
-}
 
 pub fn scope_name(scope: Scope) -> &'static str {
     match scope {
@@ -48,7 +33,7 @@ fn tables() -> String {
         .expect("text");
         for row in group {
             let method = row.method.to_uppercase();
-            let permission = permission_name(row.permission);
+            let permission = row.permission.name();
             let scope = scope_name(row.scope);
             writeln!(text, "| `{method} {}` | {permission} | {scope} |", row.path).expect("text");
         }

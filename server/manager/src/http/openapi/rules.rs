@@ -6,7 +6,10 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::{common::PARAMETER_REF_PREFIX, permissions};
-use crate::http::{auth::permission::Permission, routes::Operation};
+use crate::http::{
+    auth::permission::{Permission, describe_need, lowest_role},
+    routes::Operation,
+};
 
 /// Responses that all operations share, with their names in `common.json`.
 const SHARED_RESPONSES: [(u16, &str); 16] = [
@@ -83,22 +86,15 @@ fn document_security(row: &Operation, operation: &mut Value) -> Option<&'static 
         operation["security"] = json!([]);
         return None;
     }
-    let role = row.permission.role().name();
+    let role = lowest_role(row.permission).name();
     operation["security"] = json!([{ "bearer": [role] }, { "cookie": [role] }]);
-    operation["x-permission"] = json!(permissions::permission_name(row.permission));
+    operation["x-permission"] = json!(row.permission.name());
     operation["x-scope"] = json!(permissions::scope_name(row.scope));
     let existing = operation["description"]
         .as_str()
         .map(|text| format!("{text} "));
-    let grant = row
-        .permission
-        .grant()
-        .map(|grant| format!(" or the grant `{}`", grant.name()));
-    let description = format!(
-        "{}Needs the role `{role}`{}.",
-        existing.unwrap_or_default(),
-        grant.unwrap_or_default()
-    );
+    let needed = describe_need(row.permission, "`");
+    let description = format!("{}Needs {needed}.", existing.unwrap_or_default());
     operation["description"] = json!(description);
     Some(role)
 }

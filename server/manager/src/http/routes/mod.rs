@@ -46,7 +46,7 @@ enum RouteOption {
     LargeBody,
     /// All steps of the request share one deadline.
     SharedDeadline,
-    /// A team's token with the grant `publish` may call it, for its own team.
+    /// A team's grant admits it too, and the handler confines it to that team.
     ForTeams,
 }
 
@@ -55,7 +55,11 @@ impl Operation {
     pub fn is_write(&self) -> bool {
         let may_write = matches!(
             self.permission,
-            Permission::Publish | Permission::Operate | Permission::Administer
+            Permission::Publish
+                | Permission::Respond
+                | Permission::Review
+                | Permission::Operate
+                | Permission::Administer
         );
         self.method != "get" && (may_write || self.scope == Scope::Caller)
     }

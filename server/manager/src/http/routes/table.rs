@@ -6,10 +6,11 @@ use crate::http::{
     auth::permission::{Permission, Scope},
     handlers::{
         access::{self, api_keys, revocations},
-        audit, budget, bundles, changes, clock, configuration, cookie, difference, discovery,
-        embedded_features, events, feature_level, fleets, format, group, incidents, installation,
-        join_tokens, keyring, licensing, managers, measurements, nodes, notifications, objectives,
-        operations, requests, restart, rollout, secret, sign_in, silences, snapshot,
+        audit, audit_feed, budget, bundles, changes, clock, configuration, cookie, difference,
+        discovery, embedded_features, events, feature_level, fleets, format, group, incidents,
+        installation, join_tokens, keyring, licensing, managers, measurements, nodes,
+        notifications, objectives, operations, requests, restart, restore, rollout, secret,
+        sign_in, silences, snapshot,
         staged::{self, checks, declarations, enforcement, judge, policy},
         statistics, teams, timeline, tokens, trial,
     },
@@ -82,8 +83,8 @@ operations! {
         get "/v1/fleets/{fleet}/changes" => changes::list, Read in Fleet;
         get "/v1/fleets/{fleet}/changes/{change}" => changes::show, Read in Fleet;
         get "/v1/fleets/{fleet}/changes/{change}/review" => changes::review::show, Read in Fleet;
-        post "/v1/fleets/{fleet}/changes/{change}/approve" => changes::approve, Operate in Fleet;
-        post "/v1/fleets/{fleet}/changes/{change}/reject" => changes::reject, Operate in Fleet;
+        post "/v1/fleets/{fleet}/changes/{change}/approve" => changes::approve, Review in Fleet, ForTeams;
+        post "/v1/fleets/{fleet}/changes/{change}/reject" => changes::reject, Review in Fleet, ForTeams;
         post "/v1/fleets/{fleet}/changes/{change}/cancel" => changes::cancel, Publish in Fleet, ForTeams;
         get "/v1/fleets/{fleet}/owner" => changes::owner, Read in Fleet;
         post "/v1/fleets/{fleet}/platform/rollback" => changes::rollback::undo_platform, Publish in Fleet;
@@ -99,7 +100,7 @@ operations! {
         get "/v1/fleets/{fleet}/publications" => changes::publications::list, Read in Fleet;
         get "/v1/fleets/{fleet}/publications/{publication}" => changes::publications::show, Read in Fleet;
         get "/v1/fleets/{fleet}/publications/{publication}/diff" => changes::publications::diff, Read in Fleet;
-        post "/v1/fleets/{fleet}/publications/{publication}/approve" => changes::publications::approve, Operate in Fleet;
+        post "/v1/fleets/{fleet}/publications/{publication}/approve" => changes::publications::approve, Review in Fleet, ForTeams;
         post "/v1/fleets/{fleet}/publications/{publication}/cancel" => changes::publications::cancel, Publish in Fleet, ForTeams;
     }
     "Rollouts" {
@@ -107,6 +108,7 @@ operations! {
         get "/v1/fleets/{fleet}/rollouts" => staged::list, Read in Fleet;
         post "/v1/fleets/{fleet}/rollouts" => staged::begin, Operate in Fleet;
         get "/v1/fleets/{fleet}/rollouts/{rollout}" => staged::show, Read in Fleet;
+        post "/v1/fleets/{fleet}/rollouts/{rollout}/approve" => staged::approve, Review in Fleet;
         post "/v1/fleets/{fleet}/rollouts/{rollout}/{action}" => staged::apply_rollout_action, Publish in Fleet;
     }
     "Policies" {
@@ -161,17 +163,17 @@ operations! {
     "Incidents" {
         get "/v1/incidents" => incidents::list, Read in Filtered;
         get "/v1/incidents/{incident}" => incidents::show, Read in Incident;
-        put "/v1/incidents/{incident}/acknowledgement" => incidents::acknowledge, Operate in Incident;
-        delete "/v1/incidents/{incident}/acknowledgement" => incidents::unacknowledge, Operate in Incident;
-        put "/v1/incidents/{incident}/silence" => incidents::silence, Operate in Incident;
-        delete "/v1/incidents/{incident}/silence" => incidents::unsilence, Operate in Incident;
+        put "/v1/incidents/{incident}/acknowledgement" => incidents::acknowledge, Respond in Incident, ForTeams;
+        delete "/v1/incidents/{incident}/acknowledgement" => incidents::unacknowledge, Respond in Incident, ForTeams;
+        put "/v1/incidents/{incident}/silence" => incidents::silence, Respond in Incident, ForTeams;
+        delete "/v1/incidents/{incident}/silence" => incidents::unsilence, Respond in Incident, ForTeams;
         get "/v1/silences" => silences::list, Read in Filtered;
-        post "/v1/silences" => silences::add, Operate in Filtered;
-        delete "/v1/silences/{silence}" => silences::end, Operate in Filtered;
+        post "/v1/silences" => silences::add, Respond in Filtered, ForTeams;
+        delete "/v1/silences/{silence}" => silences::end, Respond in Filtered, ForTeams;
         get "/v1/fleets/{fleet}/objectives" => objectives::list, Read in Fleet;
         get "/v1/fleets/{fleet}/objectives/{name}" => objectives::show, Read in Fleet;
-        put "/v1/fleets/{fleet}/objectives/{name}" => objectives::set, Operate in Fleet;
-        delete "/v1/fleets/{fleet}/objectives/{name}" => objectives::remove, Operate in Fleet;
+        put "/v1/fleets/{fleet}/objectives/{name}" => objectives::set, Respond in Fleet, ForTeams;
+        delete "/v1/fleets/{fleet}/objectives/{name}" => objectives::remove, Respond in Fleet, ForTeams;
         post "/v1/fleets/{fleet}/objective-preview" => objectives::preview, Read in Fleet;
         get "/v1/timeline" => timeline::show, Read in Fleet;
         get "/v1/notifications" => notifications::list, Read in Filtered;
@@ -185,6 +187,7 @@ operations! {
         post "/v1/tokens" => tokens::create, Administer in AllFleets;
         get "/v1/tokens/{id}" => tokens::show, Administer in AllFleets;
         delete "/v1/tokens/{id}" => tokens::revoke, Administer in Filtered;
+        post "/v1/sign-outs" => sign_in::sign_out::sign_out, Administer in AllFleets;
         get "/v1/join-tokens" => join_tokens::list, Administer in Filtered;
         post "/v1/join-tokens" => join_tokens::create, Administer in Filtered;
         get "/v1/join-tokens/{id}" => join_tokens::show, Administer in Filtered;
@@ -209,11 +212,14 @@ operations! {
         get "/v1/sign-in/rules/{name}" => sign_in::rules::show, Administer in AllFleets;
         put "/v1/sign-in/rules/{name}" => sign_in::rules::set, Administer in AllFleets;
         delete "/v1/sign-in/rules/{name}" => sign_in::rules::remove, Administer in AllFleets;
+        get "/v1/sign-in/rule-combination" => sign_in::combination::show, Administer in AllFleets;
+        put "/v1/sign-in/rule-combination" => sign_in::combination::set, Administer in AllFleets;
     }
     "Audit" {
-        get "/v1/audit" => audit::list, Inspect in Filtered;
-        get "/v1/audit/export" => audit::export, Inspect in Filtered;
-        get "/v1/audit/verify" => audit::verify, Inspect in Group;
+        get "/v1/audit" => audit::list, Audit in Filtered, ForTeams;
+        get "/v1/audit/export" => audit::export, Audit in Filtered, ForTeams;
+        get "/v1/audit/feed" => audit_feed::feed, Audit in Filtered, ForTeams;
+        get "/v1/audit/verify" => audit::verify, Audit in Group;
     }
     "Managers" {
         get "/v1/managers" => group::managers, Read in Group;
@@ -227,6 +233,8 @@ operations! {
         get "/v1/log-level" => operations::log_level, Inspect in Group;
         put "/v1/log-level" => operations::set_log_level, Administer in Group;
         get "/v1/snapshot" => snapshot::save, Administer in AllFleets;
+        get "/v1/restore-review" => restore::show, Administer in AllFleets;
+        post "/v1/restore-review/confirm" => restore::confirm, Administer in AllFleets;
         get "/v1/budget" => budget::show, Read in Group;
         post "/v1/budget/confirm" => budget::confirm, Administer in Group;
         get "/v1/clock" => clock::show, Read in Group;

@@ -2,7 +2,7 @@
 
 use krakend_domain::{
     AccessSettings, AuditTrail, Command, Digest, FleetName, IdentityCommand, NewToken,
-    ObservedRequest, PolicyEnforcement, ResourceKey, SignInProvider, SignInRule, TokenGrant,
+    ObservedRequest, PolicyEnforcement, ResourceKey, SignInProviderV1, SignInRuleV1, TokenGrant,
     TokenRecord, TokenRole, TokenScope,
 };
 use uuid::Uuid;
@@ -11,14 +11,14 @@ use super::{actor, audited};
 use crate::support::now_ms;
 
 pub fn commands() -> Vec<Command> {
-    let provider = SignInProvider {
+    let provider = SignInProviderV1 {
         issuer: "http://127.0.0.1:9".into(),
         audience: "gateways".into(),
         browser: None,
         keys: None,
         ca_pem: None,
     };
-    let rule = SignInRule {
+    let rule = SignInRuleV1 {
         provider: "ci".into(),
         claims: [("project_id".into(), vec!["17".into()])].into(),
         role: TokenRole::Viewer,

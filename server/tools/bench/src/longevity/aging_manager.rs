@@ -36,6 +36,7 @@ impl AgingManager {
             retain_count: RETAINED_BACKUPS,
             data_dir: dir.join("data"),
             reserve_bytes: None,
+            recipients: None,
         };
         std::fs::create_dir_all(&backups.dir)?;
         let clock_ms = Arc::new(AtomicU64::new(START_MS));

@@ -3,12 +3,14 @@
 use super::team::owner_notice;
 use super::trial::trial_form;
 use super::{FormState, field};
-use crate::pure::endpoint_form::{self, endpoints_path};
 use crate::pure::json_edit::{JsonEdit, JsonPath, member};
+use crate::pure::{
+    endpoint_form::{self, endpoints_path},
+    requirement::Requirement,
+};
 use crate::ui::button::ActionButton;
 use crate::ui::dialog::ModalDialog;
-use krakend_api::FormatNamespace;
-use krakend_api::Role;
+use krakend_api::{FormatNamespace, Permission};
 use leptos::prelude::*;
 
 pub fn service(form: FormState) -> AnyView {
@@ -55,7 +57,7 @@ pub fn endpoint(form: FormState, index: usize) -> AnyView {
             <h2 class="mono" data-testid="form-title">{title}</h2>
             <span class="grow"></span>
             <button type="button" class="link" data-testid="show-in-editor" on:click=move |_| form.show_in_editor(&path.get_value())>"Show in editor"</button>
-            <ActionButton store=form.store label="Try" required_role=Role::Operator class="small" testid="try-endpoint" run=move || is_trying.set(true) />
+            <ActionButton store=form.store label="Try" needs={Requirement::for_any_owner(Permission::Publish)} class="small" testid="try-endpoint" run=move || is_trying.set(true) />
             <button type="button" class="button danger small" data-testid="remove-endpoint" on:click=move |_| form.remove(&path.get_value(), untrack(title))>"Remove"</button>
         </div>
         {move || owner.get().map(|owner| owner_notice(form, owner))}

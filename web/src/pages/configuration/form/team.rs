@@ -5,10 +5,10 @@ use crate::data::api::{self, RequestError};
 use crate::data::store::ConfirmPrompt;
 use crate::pages::configuration::publish::message;
 use crate::pages::teams::team_path;
-use crate::pure::{draft_review, route, team};
+use crate::pure::{draft_review, requirement::Requirement, route, team};
 use crate::ui::button::{ActionButton, confirm_with_options};
 use gloo_net::http::Method;
-use krakend_api::{ConfigurationDiff, Role, Team, TeamEndpoints};
+use krakend_api::{ConfigurationDiff, Permission, Team, TeamEndpoints};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 
@@ -33,6 +33,7 @@ pub fn owner_notice(form: FormState, owner: Team) -> AnyView {
         owner.name
     );
     let label = format!("Publish for {}", owner.name);
+    let needs = Requirement::for_owner(Permission::Publish, Some(&owner.name));
     let run = move || {
         let owner = owner.clone();
         spawn_local(async move {
@@ -46,7 +47,7 @@ pub fn owner_notice(form: FormState, owner: Team) -> AnyView {
         <div class="form-head">
             <span class="context">{text}</span>
             <span class="grow"></span>
-            <ActionButton store label required_role=Role::Operator class="small" testid="publish-team" run />
+            <ActionButton store label needs class="small" testid="publish-team" run />
         </div>
     }
     .into_any()

@@ -196,7 +196,7 @@ pub async fn owner(
 
 /// Approve a change, which then starts or enters the queue
 ///
-/// Under an enforced policy, its author cannot approve it.
+/// Only an operator approves their own change, and not under an enforced policy.
 #[utoipa::path(
     post,
     path = "/v1/fleets/{fleet}/changes/{change}/approve",
@@ -309,7 +309,7 @@ async fn decide<Body: serde::Serialize>(
     present: fn(&ClusterState, &FleetName, ChangeId) -> Result<Body, ApiError>,
 ) -> Result<Response, ApiError> {
     let state = linearizable(api, request_deadline(headers)?).await?.state;
-    caller.require_team(&fleet, state.change(&fleet, id)?.owner().team())?;
+    caller.require_owner(Some(&fleet), state.change(&fleet, id)?.owner().team())?;
     let command = queue_command(&state, &fleet, decision(id, caller.name.clone()));
     let command = command.map_err(PublishError::<ApiError>::from)?;
     let fingerprint = [caller.origin.request.as_bytes()];

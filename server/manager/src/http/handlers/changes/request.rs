@@ -74,8 +74,8 @@ impl RequestQueries {
             rollout,
             judge,
         } = self;
-        let caller = caller.with_override(rollout.override_reason.as_deref())?;
-        caller.require_team(fleet, owner.team())?;
+        let mut caller = caller.with_override(rollout.override_reason.as_deref())?;
+        caller.narrow_to_owner(Some(fleet), owner.team())?;
         check_message_length(&change.message)?;
         let mut options = rollout.into_options(&caller)?;
         if options.urgent.is_some() && caller.is_team_member() {

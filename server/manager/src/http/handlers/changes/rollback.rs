@@ -153,7 +153,7 @@ pub(super) async fn undo(
     owner: &Owner,
     UndoQuery { message, change }: UndoQuery,
 ) -> Result<Receipt<CommittedWrite>, ApiError> {
-    caller.require_team(fleet, owner.team())?;
+    caller.require_owner(Some(fleet), owner.team())?;
     configuration::check_message_length(&message)?;
     let named = change.as_deref().map(parse_change_id).transpose()?;
     let request = ChangeRequest {

@@ -27,9 +27,9 @@ impl EventFilter {
 
     /// Leaves out the events that the caller does not see.
     pub fn for_caller(mut self, caller: &ApiCaller) -> Self {
-        if caller.is_isolated {
-            self.visible_fleets = Some(caller.fleets().iter().map(ToString::to_string).collect());
-        }
+        self.visible_fleets = caller
+            .visible_fleets()
+            .map(|fleets| fleets.iter().map(ToString::to_string).collect());
         self
     }
 

@@ -132,10 +132,11 @@ pub async fn events(
 }
 
 fn first_visible_fleet(caller: &ApiCaller) -> FleetName {
-    match caller.fleets().first() {
-        Some(own) if !caller.sees_fleet(&FleetName::default_fleet()) => own.clone(),
-        _ => FleetName::default_fleet(),
+    let default = FleetName::default_fleet();
+    if caller.sees_fleet(&default) {
+        return default;
     }
+    caller.grants.fleets().pop_first().unwrap_or(default)
 }
 
 /// Rejects a fleet that neither exists nor appears in any event, because a subscriber would wait for its events forever.

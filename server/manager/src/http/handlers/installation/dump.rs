@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use krakend_api as api;
 use krakend_domain::{
     AccessSettings, CheckKind, ClusterState, DestinationConfig, DestinationRouting, ExternalCheck,
-    FleetName, JudgeSettings, NotificationFormat, SecretText, SignInProvider, SignInRule,
+    FleetName, GrantKind, JudgeSettings, NotificationFormat, RuleCombination, SecretText,
+    SignInProvider, SignInRule,
 };
 use serde_json::Value;
 
@@ -52,6 +53,11 @@ pub fn describe(state: &ClusterState) -> api::Installation {
         destinations: destinations.collect(),
         sign_in_providers: providers.collect(),
         sign_in_rules: rules.collect(),
+        // Released programs reject this field, so an upgrade alone must not add it.
+        combine_sign_in_rules: match state.rule_combination() {
+            RuleCombination::Chosen { is_combined } => Some(is_combined),
+            RuleCombination::Initial | RuleCombination::Upgraded => None,
+        },
     }
 }
 
@@ -209,6 +215,7 @@ fn provider(provider: &SignInProvider) -> api::SignInProviderRequest {
         name_claim: shown.name_claim,
         keys: shown.keys,
         ca_pem: shown.ca_pem,
+        owner_claims: shown.owner_claims,
     }
 }
 
@@ -220,11 +227,20 @@ fn rule(rule: &SignInRule) -> api::SignInRuleRequest {
             [value] => (claim.clone(), value.as_str().into()),
             values => (claim.clone(), values.into()),
         });
+    let released = rule.released_grant().map(|grant| grant.kind);
     api::SignInRuleRequest {
         provider: rule.provider.clone(),
         claims: claims.collect(),
-        role: rule.grant.is_none().then(|| to_api::role(rule.role)),
-        grant: rule.grant.map(to_api::grant),
+        role: released
+            .filter(|kind| kind.is_role())
+            .map(|kind| to_api::role(kind.role())),
+        grant: released
+            .and_then(GrantKind::released_grant)
+            .map(to_api::grant),
+        grants: match released {
+            Some(_) => Vec::new(),
+            None => rule.kinds.iter().map(|kind| kind.name().into()).collect(),
+        },
         fleets: rule.fleets.iter().map(ToString::to_string).collect(),
         ttl_s: rule.ttl_s,
         team: rule.team.clone(),

@@ -23,7 +23,7 @@ use crate::{
     http::{
         handlers::{
             objectives,
-            sign_in::{check_name, providers, rules, settings},
+            sign_in::{check_name, combination, providers, rules, settings},
             staged::{enforcement, judge, options::parse_policy},
             teams,
         },
@@ -114,6 +114,7 @@ pub fn plan(
 fn place(resource: &ResourceKey) -> Vec<&str> {
     match resource {
         ResourceKey::AccessSettings => vec!["access"],
+        ResourceKey::RuleCombination => vec!["combine_sign_in_rules"],
         ResourceKey::Fleet(fleet) => vec!["fleets", fleet.as_str()],
         ResourceKey::Policy(fleet) => vec!["fleets", fleet.as_str(), "policy"],
         ResourceKey::Judge(fleet) => vec!["fleets", fleet.as_str(), "judge"],
@@ -174,6 +175,12 @@ impl Planner<'_> {
         for (name, request) in &desired.sign_in_rules {
             let command = self.rule_command(name, request.clone());
             self.add(ResourceKey::SignInRule(name.clone()), command)?;
+        }
+        if let Some(is_combined) = desired.combine_sign_in_rules {
+            self.add(
+                ResourceKey::RuleCombination,
+                Ok(combination::set_command(is_combined)),
+            )?;
         }
         if let Some(access) = desired.access {
             self.add(

@@ -31,7 +31,7 @@ use crate::{
         read::linearizable,
         resource::not_found,
     },
-    sign_in::{self, Admission, Claims},
+    sign_in::{self, Admission, Claims, RuleMode},
 };
 
 /// The claims that say which run or pod has signed in, for the audit trail.
@@ -102,7 +102,8 @@ pub async fn issue_token(
     let provider_key = ResourceKey::SignInProvider(provider_name.into());
     let provider = state.sign_in_provider(provider_name);
     let provider = provider.ok_or_else(|| not_found(provider_key.clone()))?;
-    let admission = sign_in::admit(provider_name, provider, state.sign_in_rules(), claims)?;
+    let mode = RuleMode::of(state);
+    let admission = sign_in::admit(provider_name, provider, state.sign_in_rules(), claims, mode)?;
     let rule_keys = admission.rules.iter().cloned().map(ResourceKey::SignInRule);
     let admitted_by = rule_keys.chain([provider_key]).map(|key| {
         let revision = state.revision(&key).unwrap_or_default();
@@ -110,29 +111,20 @@ pub async fn issue_token(
     });
     let id = Uuid::new_v4();
     let text = api.trust.ring().in_use().token_text(id);
-    let token = NewToken {
-        record: TokenRecord {
-            id,
-            name: admission.name.clone(),
-            role: admission.role,
-            sha256: token_digest(&text),
-            created_by: format!("sign-in at {provider_name}"),
-            expires_ms: Some(clock::group_time_ms(state) + admission.ttl.as_secs() * 1_000),
-        },
-        scope: TokenScope {
-            fleets: admission.fleets.iter().cloned().collect(),
-            ..TokenScope::default()
-        },
-        is_isolated: true,
-        grant: admission.grant,
-        teams: admission.teams.clone(),
+    let record = TokenRecord {
+        id,
+        name: admission.name.clone(),
+        role: admission.grants.single_role().role,
+        sha256: token_digest(&text),
+        created_by: format!("sign-in at {provider_name}"),
+        expires_ms: Some(clock::group_time_ms(state) + admission.ttl.as_secs() * 1_000),
     };
-    let record = token.record.clone();
-    let command = identity_command(IdentityCommand::ExchangeToken {
-        token,
-        identity: admission.identity.clone(),
-        admitted_by: admitted_by.collect(),
-    });
+    let command = identity_command(IdentityCommand::exchange_token(
+        NewToken::with_grants(record.clone(), TokenScope::default(), &admission.grants),
+        admission.grants.clone(),
+        admission.identity.clone(),
+        admitted_by.collect(),
+    ));
     api.group
         .propose(command, request_deadline(headers)?)
         .await?;

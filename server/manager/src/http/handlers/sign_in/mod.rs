@@ -1,11 +1,13 @@
 //! Handlers for signing in with OpenID Connect, and for its providers and rules.
 
 pub mod browser;
+pub mod combination;
 pub mod exchange;
 pub mod login;
 pub mod providers;
 pub mod rules;
 pub mod settings;
+pub mod sign_out;
 
 use axum::http::StatusCode;
 use krakend_domain::{Command, IdentityCommand, is_label_key};

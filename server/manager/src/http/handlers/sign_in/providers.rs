@@ -45,6 +45,7 @@ pub fn to_api_provider(name: &str, provider: &SignInProvider) -> api::SignInProv
         name_claim: browser.and_then(|client| client.name_claim.clone()),
         keys: provider.keys.clone(),
         ca_pem: provider.ca_pem.clone(),
+        owner_claims: provider.owner_claims.clone(),
     }
 }
 
@@ -140,8 +141,5 @@ pub async fn remove(Path(name): Path<String>, write: WriteRequest) -> Result<Res
 }
 
 pub fn set_command(name: &str, provider: Option<SignInProvider>) -> Command {
-    identity_command(IdentityCommand::SetProvider {
-        name: name.into(),
-        provider,
-    })
+    identity_command(IdentityCommand::set_provider(name, provider))
 }

@@ -8,7 +8,7 @@ use axum::{
     response::Response,
 };
 use krakend_api as api;
-use krakend_domain::{Command, IdentityCommand, ResourceKey, SignInRule, WatchTopic};
+use krakend_domain::{Command, GrantSet, IdentityCommand, ResourceKey, SignInRule, WatchTopic};
 
 use super::{check_name, identity_command};
 use crate::{
@@ -26,12 +26,14 @@ use crate::{
 };
 
 pub fn to_api_rule(name: &str, rule: &SignInRule) -> api::SignInRule {
+    let highest = GrantSet::from_iter(rule.grants()).single_role();
     api::SignInRule {
         name: name.into(),
         provider: rule.provider.clone(),
         claims: rule.claims.clone(),
-        role: to_api::role(rule.role),
-        grant: rule.grant.map(to_api::grant),
+        role: to_api::role(highest.role),
+        grant: highest.grant.map(to_api::grant),
+        grants: rule.kinds.iter().map(|kind| kind.name().into()).collect(),
         fleets: rule.fleets.iter().map(ToString::to_string).collect(),
         ttl_s: rule.ttl_s,
         team: rule.team.clone(),
@@ -100,8 +102,7 @@ pub async fn set(
     body: Bytes,
 ) -> Result<Response, ApiError> {
     check_name(&name)?;
-    let expected_shape =
-        "{\"provider\", \"claims\", \"role\" or \"grant\", \"team\"?, \"fleets\"?, \"ttl_s\"?}";
+    let expected_shape = "{\"provider\", \"claims\", \"role\" or \"grant\" or \"grants\", \"team\"?, \"fleets\"?, \"ttl_s\"?}";
     let request: api::SignInRuleRequest = parse_json_object(&body, expected_shape)?;
     let state = write.view().await?.state;
     let Some(provider) = state.sign_in_provider(&request.provider) else {
@@ -128,8 +129,5 @@ pub async fn remove(Path(name): Path<String>, write: WriteRequest) -> Result<Res
 }
 
 pub fn set_command(name: &str, rule: Option<SignInRule>) -> Command {
-    identity_command(IdentityCommand::SetRule {
-        name: name.into(),
-        rule,
-    })
+    identity_command(IdentityCommand::set_rule(name, rule))
 }

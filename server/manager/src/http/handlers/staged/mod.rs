@@ -36,6 +36,7 @@ use crate::{
         path::{FleetItemPath, FleetPath, parse_fleet_name},
         problem::ApiError,
         read::{ReadOptions, json_response, linearizable, read_state},
+        resource::WriteRequest,
         to_api,
         write::{self, CommittedWrite},
     },
@@ -152,7 +153,7 @@ pub struct RetryRolloutQuery {
 ///
 /// The rollout's `actions` field lists the allowed actions; any other returns 409 `rollout-state`. If a retry starts a new rollout,
 /// the response describes the new one. Only a retry accepts rollout parameters, which override those of the failed rollout and need
-/// feature level 12. The grant `publish` allows only `pause` and `abort`.
+/// feature level 12. The grant `publish` allows only `pause` and `abort`; `approve` has an operation of its own.
 #[utoipa::path(
     post,
     path = "/v1/fleets/{fleet}/rollouts/{rollout}/{action}",
@@ -169,23 +170,60 @@ pub struct RetryRolloutQuery {
     responses((status = 200, body = api::RolloutSummary)),
 )]
 pub async fn apply_rollout_action(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
     Path((fleet, id, verb)): Path<(String, u64, String)>,
-    Query(rollout_options): Query<RolloutOptionsQuery>,
-    Query(judge_options): Query<JudgeOptionsQuery>,
-    Query(accept): Query<RetryRolloutQuery>,
-    headers: HeaderMap,
+    queries: ActionQueries,
+    write: WriteRequest,
 ) -> Result<Response, ApiError> {
     let fleet = parse_fleet_name(&fleet)?;
-    let action = RolloutAction::ALL.into_iter().find(|it| it.verb() == verb);
+    let action = RolloutAction::ALL
+        .into_iter()
+        .find(|action| action.verb() == verb);
     let action = action.ok_or_else(|| {
         ApiError::not_found("a rollout's actions are pause, resume, approve, abort and retry")
     })?;
     // A pipeline may stop a rollout, but only an operator lets one go on.
     if !matches!(action, RolloutAction::Pause | RolloutAction::Abort) {
-        caller.require(Permission::Operate)?;
+        write.caller.require(Permission::Operate)?;
     }
+    steer(write, fleet, id, action, queries).await
+}
+
+/// Approve a rollout that waits for a person
+#[utoipa::path(
+    post,
+    path = "/v1/fleets/{fleet}/rollouts/{rollout}/approve",
+    operation_id = "approve_rollout",
+    params(common::Fleet, ("rollout" = u64, Path, example = 1), RolloutOptionsQuery, JudgeOptionsQuery, RetryRolloutQuery, common::Write),
+    responses((status = 200, body = api::RolloutSummary)),
+)]
+pub async fn approve(
+    FleetItemPath(fleet, id): FleetItemPath<u64>,
+    queries: ActionQueries,
+    write: WriteRequest,
+) -> Result<Response, ApiError> {
+    steer(write, fleet, id, RolloutAction::Approve, queries).await
+}
+
+type ActionQueries = (
+    Query<RolloutOptionsQuery>,
+    Query<JudgeOptionsQuery>,
+    Query<RetryRolloutQuery>,
+);
+
+async fn steer(
+    write: WriteRequest,
+    fleet: FleetName,
+    id: u64,
+    action: RolloutAction,
+    queries: ActionQueries,
+) -> Result<Response, ApiError> {
+    let WriteRequest {
+        api,
+        caller,
+        headers,
+        ..
+    } = write;
+    let (Query(rollout_options), Query(judge_options), Query(accept)) = queries;
     let caller = caller.with_override(rollout_options.override_reason.as_deref())?;
     let (rollout_options, judge_options) = (
         rollout_options.into_options(&caller)?,
@@ -224,7 +262,7 @@ pub async fn apply_rollout_action(
         &b"POST steer"[..],
         fleet.as_str().as_bytes(),
         &id,
-        verb.as_bytes(),
+        action.verb().as_bytes(),
     ];
     fingerprint.extend((!options_fingerprint.is_empty()).then_some(&options_fingerprint[..]));
     let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
