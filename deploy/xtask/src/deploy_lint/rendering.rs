@@ -104,6 +104,7 @@ pub(super) fn check(helm: &HelmCli) -> Result<()> {
     check_optional_values(&full)?;
     check_start_job(helm, &minimal)?;
     check_policy(helm, &minimal)?;
+    check_backup_recipients(helm)?;
     check_restore(helm)?;
     check_gateways_only(helm)?;
     check_subchart(helm)?;
@@ -248,6 +249,18 @@ fn check_policy(helm: &HelmCli, minimal: &str) -> Result<()> {
     ensure!(
         minimal.contains("--canary") && !helm.render(MINIMAL, &with_policy)?.contains("--canary"),
         "a publication must leave a declared policy alone"
+    );
+    Ok(())
+}
+
+fn check_backup_recipients(helm: &HelmCli) -> Result<()> {
+    let recipient = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
+    let values =
+        format!("managers.backups.enabled=true,managers.backups.recipients={{{recipient}}}");
+    let rendered = helm.render(MINIMAL, &["--set", &values])?;
+    ensure!(
+        rendered.contains("backup_recipients") && rendered.contains(recipient),
+        "the managers do not get the recipients of their backups"
     );
     Ok(())
 }

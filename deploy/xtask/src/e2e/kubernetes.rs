@@ -335,6 +335,9 @@ fn restore() -> Result<()> {
         restored == serving,
         "the fleet served {serving}, and now {restored}"
     );
+    run_handbook_command(
+        "kubectl exec krakend-manager-0 -- krakend-cluster-manager snapshot review --confirm",
+    )?;
     // The nodes recorded in the backup never left this group, so they are only removed after the grace period.
     retry(60, || release::wait_until_healthy(3))
 }
