@@ -180,7 +180,8 @@ impl ManagerGroup {
 
     /// Creates an API token, which is named after its role or grant, and returns its text.
     pub async fn create_token(&self, mut rights: Value) -> Result<String> {
-        rights["name"] = rights.get("role").unwrap_or(&rights["grant"]).clone();
+        let kind = rights.get("role").or(rights.get("grant"));
+        rights["name"] = kind.unwrap_or(&rights["grants"][0]["kind"]).clone();
         let created = self.post(0, "/v1/tokens", &rights).await?;
         Ok(created["token"].as_str().context("a token")?.to_owned())
     }

@@ -160,7 +160,7 @@ fn a_quiet_endpoint_does_not_page_for_maintenance_that_still_fills_its_window() 
     assert_eq!(leader.pages, [""; 0]);
 }
 
-/// Gives each of the two endpoints of the service `orders` to a team, and returns a member of each.
+/// Gives two endpoints of the service `orders` to two teams, and returns a member of each.
 fn add_two_teams(leader: &mut TestLeader) -> [AuditActor; 2] {
     [("a", 71), ("b", 72)].map(|(name, number)| {
         let team = Team {
@@ -208,7 +208,8 @@ fn a_team_s_acknowledgement_does_not_stop_a_page_that_it_shares_with_another() {
     let members = add_two_teams(&mut leader);
     leader.route("shared", ("fleet", "default"));
     leader.route("own", ("team", "a"));
-    leader.serve(3 * MINUTE_MS, &orders_are_down());
+    let outage = except([refused("/orders/a"), refused("/orders/b")]);
+    leader.serve(3 * MINUTE_MS, &outage);
     assert_eq!(
         [leader.events("shared"), leader.events("own")],
         [[Opened]; 2]

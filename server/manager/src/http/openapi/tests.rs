@@ -41,6 +41,7 @@ fn every_row_of_the_table_is_described() {
 /// Operations that change nothing in this test: browser sign-in and sign-out, read-only requests with a body, and writes that are
 /// no-ops in a new group.
 const UNAUDITED_OPERATIONS: &[&str] = &[
+    "confirm_restore",
     "delete_license",
     "delete_session",
     "diff_document",
