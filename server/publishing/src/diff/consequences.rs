@@ -70,6 +70,8 @@ impl Consequence {
 struct Subject {
     name: String,
     pattern: Option<EndpointPattern>,
+    /// Whether it takes over only some of another route's requests. The counts do not say which.
+    is_partial: bool,
 }
 
 struct ConsequenceFinder<'a> {
@@ -96,11 +98,10 @@ pub fn consequences(
         }
         // A declaration names the route that its author has touched, which a team owns.
         let falls_through = !new.endpoints.contains_key(&from) && old.endpoints.contains_key(&to);
-        let subject = Subject::endpoint(&from, &to, if falls_through { &from } else { &to });
+        let mut subject = Subject::endpoint(&from, &to, if falls_through { &from } else { &to });
+        subject.is_partial = from != to && new.endpoints.contains_key(&from);
         finder.add_protections(&subject, before, after);
-        // The counts do not say which requests a narrower route takes over.
-        let moves_all_requests = from == to || !new.endpoints.contains_key(&from);
-        if moves_all_requests && from.1 == to.1 {
+        if from.1 == to.1 {
             finder.compare_endpoints(&subject, &from, before, after);
         }
     }
@@ -127,6 +128,7 @@ impl Subject {
         Self {
             name,
             pattern: Some(EndpointPattern { method, path }),
+            is_partial: false,
         }
     }
 
@@ -162,7 +164,7 @@ impl<'a> ConsequenceFinder<'a> {
 
     fn add_lost_input(&mut self, subject: &Subject, effect: &str, needs_declaration: bool) {
         let mut declaration = None;
-        if needs_declaration {
+        if needs_declaration && !subject.is_partial {
             declaration = subject.declaration(FindingKind::LostInput);
         }
         self.found.push(Consequence {
@@ -186,6 +188,7 @@ impl<'a> ConsequenceFinder<'a> {
         let service = Subject {
             name: "the service".into(),
             pattern: None,
+            is_partial: false,
         };
         self.add_protections(&service, old, new);
         let cors = Subject {
@@ -194,6 +197,7 @@ impl<'a> ConsequenceFinder<'a> {
                 method: Some(CORS_METHOD.into()),
                 path: "/*".into(),
             }),
+            is_partial: false,
         };
         let changes = CORS_KINDS.map(|kind| InputChange::of_cors(old, new, kind));
         let changes = Vec::from_iter(changes.into_iter().flatten());
@@ -248,8 +252,13 @@ impl<'a> ConsequenceFinder<'a> {
                 chosen.push(format!("{:?} ({})", name.text, usage.share));
                 continue;
             }
+            let owner = if subject.is_partial {
+                "that route's"
+            } else {
+                "its"
+            };
             let mut effect = format!(
-                "{}, which {} of its requests carry",
+                "{}, which {} of {owner} requests carry",
                 loss_of(name),
                 usage.share
             );

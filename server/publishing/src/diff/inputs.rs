@@ -42,7 +42,7 @@ fn list(level: &Value, kind: InputKind) -> NameList {
 
 impl InputChange {
     pub fn of_endpoint(old: &Value, new: &Value, kind: InputKind) -> Self {
-        let own_list = |backend| (!entries(backend, kind).is_empty()).then(|| list(backend, kind));
+        let own_list = |backend| NameList::of_backend(kind, entries(backend, kind));
         let backends = paired_backends(old, new).into_iter();
         Self {
             old: list(old, kind),

@@ -27,6 +27,18 @@ impl NameList {
         }
     }
 
+    /// A backend's list, in which `*` is no wildcard. An empty one restricts nothing, and gives `None`.
+    pub fn of_backend<'a>(
+        kind: InputKind,
+        configured: impl IntoIterator<Item = &'a str>,
+    ) -> Option<Self> {
+        let mut configured = configured.into_iter().peekable();
+        configured.peek()?;
+        let mut list = Self::new(kind, configured);
+        list.entries.retain(|entry| entry != "*");
+        Some(list)
+    }
+
     pub fn kind(&self) -> InputKind {
         self.kind
     }

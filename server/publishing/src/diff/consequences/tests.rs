@@ -172,6 +172,32 @@ fn the_list_of_a_backend_withholds_a_name_too() {
 }
 
 #[test]
+fn a_star_in_the_list_of_a_backend_forwards_nothing() {
+    let lists = json!({"input_query_strings": ["page", "sort"]});
+    let usage = using(InputKind::Query, "page");
+    for names in [json!(["*"]), json!(["*", "sort"])] {
+        let starred = with_backend(lists.clone(), json!({"input_query_strings": names}));
+        assert_eq!(usage.compare(document(lists.clone()), starred), [LOST_PAGE]);
+    }
+}
+
+#[test]
+fn a_narrower_route_that_lacks_a_name_in_use_warns() {
+    let usage = TestUsage::new().with("GET /a/{id}", InputKind::Query, "page", NameMatch::Listed);
+    let route = |path: &str, names: &[&str]| json!({"endpoint": path, "input_query_strings": names, "backend": [{"url_pattern": "/a"}]});
+    let wide = route("/a/{id}", &["page"]);
+    let with_narrow = |names| json!({"endpoints": [wide, route("/a/3", names)]});
+    let old = json!({"endpoints": [wide]});
+    assert_eq!(
+        usage.compare(old.clone(), with_narrow(&[])),
+        [
+            r#"GET /a/3 (in place of GET /a/{id}) stops forwarding "page", which 62 % of that route's requests carry"#
+        ]
+    );
+    assert_eq!(usage.compare(old, with_narrow(&["page"])), [""; 0]);
+}
+
+#[test]
 fn names_that_clients_choose_only_warn_and_are_quoted_only_to_who_may_see_them() {
     let mut usage = TestUsage::new().with("GET /a", InputKind::Query, "q", NameMatch::Wildcard);
     let warning = "GET /a stops accepting 1 name that its clients send under `*`";
