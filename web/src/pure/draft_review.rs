@@ -83,7 +83,16 @@ pub fn consequence_lines(diff: &ConfigurationDiff) -> Vec<(String, String)> {
 pub fn declaration_choices(diff: &ConfigurationDiff, is_staged: bool) -> Vec<(String, String)> {
     let losses = diff.consequences.iter();
     let losses = losses.filter_map(|loss| Some((loss.expect.as_ref()?, &loss.description)));
-    let judged = diff.declarable.iter().filter(|_| is_staged);
+    // The declaration of a lost protection covers the end of its rejections.
+    let is_covered = |expect: &str| {
+        let Some(endpoint) = expect.strip_prefix("rejections-gone") else {
+            return false;
+        };
+        let covering = Some(format!("lost-protection{endpoint}"));
+        diff.consequences.iter().any(|loss| loss.expect == covering)
+    };
+    let judged = diff.declarable.iter();
+    let judged = judged.filter(|change| is_staged && !is_covered(&change.expect));
     let judged = judged.map(|change| (&change.expect, &change.description));
     let mut choices = Vec::<(String, String)>::new();
     for (expect, description) in losses.chain(judged) {
@@ -160,6 +169,23 @@ mod tests {
         assert_eq!(outdated_source(13, 13), None);
         assert!(outdated_source(12, 13).is_some_and(|it| it.1.contains("undoes")));
         assert!(outdated_source(13, 12).is_some_and(|it| it.1.contains("failed")));
+    }
+
+    #[test]
+    fn a_lost_protection_is_ticked_once() {
+        let judged = |expect: &str| json!({"expect": expect, "description": ""});
+        let diff = json!({
+            "fleet": "", "from": 1, "to": 0, "endpoints_added": 0, "endpoints_changed": 2, "endpoints_removed": 0,
+            "changes": [], "unified": "",
+            "consequences": [{"kind": "lost-protection", "description": "", "expect": "lost-protection:GET /a"}],
+            "declarable": [judged("rejections-gone:GET /a"), judged("rejections-gone:GET /b")],
+        });
+        let diff = serde_json::from_value(diff).expect("a diff");
+        let choices = declaration_choices(&diff, true);
+        assert_eq!(
+            Vec::from_iter(choices.iter().map(|(expect, _)| expect)),
+            ["lost-protection:GET /a", "rejections-gone:GET /b"]
+        );
     }
 
     #[test]

@@ -115,6 +115,9 @@ impl TokenForm {
         let rights = self.rights.get_untracked();
         let team = self.team.get_untracked().trim().to_owned();
         let has_team = !team.is_empty() && rights.team_placeholder().is_some();
+        if rights == Rights::Member && !has_team {
+            return Err("Enter the team of which it is a member.");
+        }
         let team = json!(has_team.then_some(team));
         let mut grant_only = |kind: &str| {
             body["grants"] = json!([{"kind": kind, "team": team, "fleets": fleets}]);
