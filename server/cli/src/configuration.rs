@@ -6,6 +6,7 @@ mod commit;
 mod condition;
 mod default_version;
 mod diff_request;
+mod diff_text;
 mod draft;
 mod expectations;
 mod export;
@@ -47,11 +48,10 @@ use publish::print_report;
 use publish_command::PublishArgs;
 use source::ConfigSourceArgs;
 
-use publish::format_diff;
+use diff_text::format_diff;
 
-pub use publish::{
-    PostPublishArgs, VersionChanges, change_heading, consequence_lines, format_counts,
-};
+pub use diff_text::{change_heading, consequence_lines, format_counts};
+pub use publish::{PostPublishArgs, VersionChanges};
 pub use wait::may_abort;
 
 #[derive(Subcommand)]

@@ -16,7 +16,7 @@ pub async fn run(client: &ApiClient, confirm: bool, output: OutputFormat) -> any
     client
         .request(ApiRequest::post("/v1/restore-review/confirm", &json!({})))
         .await?;
-    output.print_confirmation("confirm-restore", "", "no restore awaits review")
+    output.print_confirmation("confirm-restore", "", "confirmed; no restore awaits review")
 }
 
 fn format_review(review: &api::RestoreReview) -> String {

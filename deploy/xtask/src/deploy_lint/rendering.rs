@@ -259,7 +259,7 @@ fn check_backup_recipients(helm: &HelmCli) -> Result<()> {
         format!("managers.backups.enabled=true,managers.backups.recipients={{{recipient}}}");
     let rendered = helm.render(MINIMAL, &["--set", &values])?;
     ensure!(
-        rendered.contains("backup_recipients") && rendered.contains(recipient),
+        rendered.contains("KRAKEND_CM_BACKUP_RECIPIENTS") && rendered.contains(recipient),
         "the managers do not get the recipients of their backups"
     );
     Ok(())

@@ -4,7 +4,10 @@ use anyhow::bail;
 use http::Method;
 use krakend_api as api;
 
-use super::{default_version::newest_version, diff_request::DiffRequest, wait};
+use super::{
+    default_version::newest_version, diff_request::DiffRequest, diff_text::format_diff_summary,
+    wait,
+};
 use crate::{
     api_path::percent_encode,
     changes::follow::ChangeProgress,
@@ -12,11 +15,8 @@ use crate::{
     output::{EXIT_REFUSED, EXIT_SUPERSEDED, EXIT_TIMEOUT, ExitCodeError, OutputFormat},
     response_error::ApiResponseError,
     rollout::{self, WaitArgs},
-    tables::{self, plural},
+    tables,
 };
-
-/// The maximum number of changes that are listed after publishing.
-const MAX_LISTED_CHANGES: usize = 20;
 
 /// Flags that control the output, waiting and aborting after a version is published.
 #[derive(Clone, Copy, clap::Args)]
@@ -349,152 +349,4 @@ async fn diff_against_replaced(
     };
     let diff = request.send(client).await?;
     Ok((diff.from > 0).then_some(diff))
-}
-
-/// Formats one line for each change, up to [`MAX_LISTED_CHANGES`], and for each protection that is lost or changed.
-fn format_diff_summary(diff: &api::ConfigurationDiff) -> String {
-    let heading = format!("it replaces v{}: {}", diff.from, format_counts(diff));
-    let full_list = format!("config diff {} {}", diff.from, diff.to);
-    format_changes(diff, heading, &full_list)
-}
-
-/// Like [`format_diff_summary`], for a team's endpoints that are not in a version yet.
-pub fn format_team_changes(diff: &api::ConfigurationDiff) -> String {
-    format_changes(diff, format_counts(diff), "config diff --file")
-}
-
-fn format_changes(
-    diff: &api::ConfigurationDiff,
-    heading: String,
-    full_list_command: &str,
-) -> String {
-    let mut lines = vec![heading];
-    for change in diff.changes.iter().take(MAX_LISTED_CHANGES) {
-        let details = change.details.join("; ");
-        let colon = if details.is_empty() { "" } else { ": " };
-        lines.push(format!("{}{colon}{details}", change_heading(change)));
-    }
-    let more = diff.changes.len().saturating_sub(MAX_LISTED_CHANGES);
-    if more > 0 {
-        lines.push(format!("and {more} more: `{full_list_command}`"));
-    }
-    lines.extend(consequence_lines(diff));
-    lines.join("\n")
-}
-
-/// Formats the structural differences as human-readable text.
-pub fn format_diff(diff: &api::ConfigurationDiff) -> String {
-    let to = match diff.to {
-        0 => "the file".into(),
-        number => format!("v{number}"),
-    };
-    let mut lines = vec![format!(
-        "{}: v{} → {to}: {}",
-        diff.fleet,
-        diff.from,
-        format_counts(diff)
-    )];
-    for change in &diff.changes {
-        match change.details.as_slice() {
-            [one] => lines.push(format!("{}: {one}", change_heading(change))),
-            several => {
-                lines.push(change_heading(change));
-                lines.extend(several.iter().map(|detail| format!("    {detail}")));
-            }
-        }
-    }
-    lines.extend(consequence_lines(diff));
-    lines.join("\n")
-}
-
-/// The list is never cut, because any entry may be the one that matters.
-pub fn consequence_lines(diff: &api::ConfigurationDiff) -> Vec<String> {
-    let mut lines = Vec::new();
-    for consequence in &diff.consequences {
-        let kind = consequence.kind.replace('-', " ");
-        lines.push(format!("{kind}: {}", consequence.description));
-    }
-    // An older manager sends no consequences.
-    if lines.is_empty() {
-        let lost = diff.lost_protections.iter();
-        lines.extend(lost.map(|protection| format!("lost protection: {protection}")));
-    }
-    let changed = diff.changed_protections.iter();
-    lines.extend(changed.map(|protection| format!("changed protection: {protection}")));
-    lines
-}
-
-pub fn format_counts(diff: &api::ConfigurationDiff) -> String {
-    if diff.changes.is_empty() {
-        return "nothing changes".into();
-    }
-    format!(
-        "{} added, {} changed, {} removed",
-        plural(diff.endpoints_added, "endpoint"),
-        diff.endpoints_changed,
-        diff.endpoints_removed
-    )
-}
-
-pub fn change_heading(change: &api::ConfigurationChange) -> String {
-    let mark = match change.kind {
-        api::ChangeKind::Added => '+',
-        api::ChangeKind::Changed => '~',
-        api::ChangeKind::Removed => '-',
-    };
-    format!("{mark} {}", change.subject)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_summary_has_a_line_for_each_change_and_points_to_the_full_diff() {
-        let change = |subject: String, details: &[&str]| api::ConfigurationChange {
-            kind: api::ChangeKind::Changed,
-            subject,
-            method: None,
-            endpoint: None,
-            details: details.iter().map(|it| (*it).to_owned()).collect(),
-            protection: None,
-        };
-        let mut changes = vec![
-            change(
-                "endpoint GET /a".into(),
-                &["timeout 2s → 3s", "backend GET /b added"],
-            ),
-            change("/name".into(), &[]),
-        ];
-        changes.extend((2..25).map(|index| change(format!("/{index}"), &[])));
-        let diff = api::ConfigurationDiff {
-            fleet: "default".into(),
-            from: 3,
-            to: 4,
-            endpoints_added: 0,
-            endpoints_changed: 1,
-            endpoints_removed: 0,
-            changes,
-            unified: String::new(),
-            files: Vec::new(),
-            declarable: Vec::new(),
-            consequences: Vec::new(),
-            lost_protections: vec!["a check".into()],
-            changed_protections: Vec::new(),
-            certificate_warnings: Vec::new(),
-        };
-        let text = format_diff_summary(&diff);
-        let lines: Vec<_> = text.lines().collect();
-        assert_eq!(lines.len(), 1 + MAX_LISTED_CHANGES + 2);
-        assert_eq!(
-            lines[..3],
-            [
-                "it replaces v3: 0 endpoints added, 1 changed, 0 removed",
-                "~ endpoint GET /a: timeout 2s → 3s; backend GET /b added",
-                "~ /name",
-            ]
-        );
-        assert_eq!(lines[21], "and 5 more: `config diff 3 4`");
-        assert_eq!(lines[22], "lost protection: a check");
-    }
 }

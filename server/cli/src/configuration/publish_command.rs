@@ -6,6 +6,7 @@ use krakend_log::print_stderr;
 use super::{
     condition::{self, EarlierVersion, PublishCondition},
     diff_request::DiffRequest,
+    diff_text,
     draft::{CONFIRM_REMOVALS, Draft, DraftArgs},
     expectations,
     publish::{self, PostPublishArgs, PublishReport},
@@ -215,7 +216,7 @@ impl PublishArgs {
                     removed_endpoints::warn_and_confirm(client, &diff, self.prompts(output))
                         .await?;
             }
-            changes.push(publish::format_team_changes(&diff));
+            changes.push(diff_text::format_team_changes(&diff));
             let mut declared = self.draft.start.expect.clone();
             declared.extend(confirmed.then(|| "removed".to_owned()));
             changes.extend(expectations::format_undeclared(&diff, &declared));
