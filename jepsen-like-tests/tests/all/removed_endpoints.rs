@@ -137,7 +137,6 @@ async fn a_node_that_has_crashed_reports_that_and_still_counts_removed_endpoints
         let file = write_document(&group, "next.json", endpoints, "http://127.0.0.1:8000")?;
         cli_stdout(&group, &["config", "publish", &file, "--wait"])?;
     }
-    // Three would do, but a run may be killed before it has stored a sample with its count.
     for crashes in 1..=5 {
         pool.restart(0).await?;
         pool.wait_for_log_count(0, "ended without a clean stop", crashes)

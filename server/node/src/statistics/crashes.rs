@@ -31,13 +31,16 @@ impl CrashCounter {
         }
     }
 
-    /// Returns the crashes since the previous call.
-    pub fn take(&mut self) -> u32 {
-        let crashes = std::mem::take(&mut self.unreported);
-        if crashes > 0 {
+    pub fn unreported(&self) -> u32 {
+        self.unreported
+    }
+
+    /// Call this once a sample with the crashes is stored, so that another crash cannot lose them.
+    pub fn mark_reported(&mut self) {
+        if self.unreported > 0 {
+            self.unreported = 0;
             self.save();
         }
-        crashes
     }
 
     pub fn end_run(&self) {
@@ -65,13 +68,15 @@ mod tests {
             counter.begin_run();
             counter
         };
-        assert_eq!(start().take(), 0);
-        start();
+        assert_eq!(start().unreported(), 0);
+        assert_eq!(start().unreported(), 1);
         let mut third = start();
-        assert_eq!((third.take(), third.take()), (2, 0));
-        let mut fourth = start();
-        assert_eq!(fourth.take(), 1);
+        assert_eq!(third.unreported(), 2);
+        third.mark_reported();
+        assert_eq!(third.unreported(), 0);
+        let fourth = start();
+        assert_eq!(fourth.unreported(), 1);
         fourth.end_run();
-        assert_eq!(start().take(), 0);
+        assert_eq!(start().unreported(), 0);
     }
 }

@@ -139,7 +139,7 @@ impl StatisticsSampler {
             connections: 0,
             memory_bytes: current.memory_bytes,
             cpu_ms: current.cpu_ms.saturating_sub(state.usage.cpu_ms),
-            restarts: restarts.saturating_add(state.crashes.take()),
+            restarts: restarts.saturating_add(state.crashes.unreported()),
         };
         let inputs = convert::take_inputs(&mut snapshot);
         convert::fill(&mut sample, snapshot);
@@ -158,8 +158,9 @@ impl StatisticsSampler {
                 sample.seq
             );
         }
-        if let Err(error) = self.spool.put(state.stream, &sample, generation) {
-            tracing::error!("statistics sample {} is lost: {error}", sample.seq);
+        match self.spool.put(state.stream, &sample, generation) {
+            Ok(()) => state.crashes.mark_reported(),
+            Err(error) => tracing::error!("statistics sample {} is lost: {error}", sample.seq),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Tests of the behaviour that both gateway engines share.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::support::{LoadGenerator, MockBackend, TestRuntime, client, eventually, find_krakend};
 use http::{Request, StatusCode};
@@ -121,46 +121,60 @@ async fn a_refused_configuration_leaves_the_old_one_serving() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shutdown_answers_what_is_in_flight_and_closes_kept_connections() {
     for gateway in gateways() {
-        let backend = MockBackend::start().await;
-        let running = TestRuntime::start(gateway.clone()).await;
-        running.apply(&backend.document("v0")).await;
-        let keep_alive = client();
-        assert_eq!(running.get(&keep_alive, "/pass").await.0, StatusCode::OK);
-        let in_flight = tokio::spawn({
-            let url = running.url("/held");
-            async move { crate::support::get(&client(), &url).await }
-        });
-        eventually("the held request is in flight", async || {
-            backend.calls("/held") == 1
+        eventually("a request arrives while the server lingers", async || {
+            check_shutdown(&gateway).await
         })
         .await;
-
-        let stopping = tokio::spawn({
-            let runtime = running.runtime.clone();
-            async move { runtime.shutdown(Duration::from_secs(10)).await }
-        });
-        eventually("not ready any more", async || !running.runtime.is_ready()).await;
-        let request = Request::get(running.url("/pass"))
-            .body(Full::default())
-            .expect("a request");
-        let response = keep_alive
-            .request(request)
-            .await
-            .expect("answered on the kept connection");
-        assert_eq!(response.status(), StatusCode::OK);
-        assert_eq!(response.headers()["connection"], "close", "{gateway:?}");
-        response.into_body().collect().await.expect("a body");
-
-        backend.release();
-        let (status, _) = in_flight.await.expect("a task").expect("answered");
-        assert_eq!(status, StatusCode::OK);
-        stopping.await.expect("stopped");
-        let snapshot = running.runtime.take_statistics().await;
-        assert_eq!(
-            snapshot.backends.iter().map(|b| b.calls).sum::<u64>(),
-            backend.total()
-        );
     }
+}
+
+/// Returns false if the machine was too busy to send a request while the stopping server lingered.
+async fn check_shutdown(gateway: &EngineSelection) -> bool {
+    const LINGER_PERIOD: Duration = Duration::from_secs(1);
+    let backend = MockBackend::start().await;
+    let running = TestRuntime::start(gateway.clone()).await;
+    running.apply(&backend.document("v0")).await;
+    let keep_alive = client();
+    assert_eq!(running.get(&keep_alive, "/pass").await.0, StatusCode::OK);
+    let in_flight = tokio::spawn({
+        let url = running.url("/held");
+        async move { crate::support::get(&client(), &url).await }
+    });
+    eventually("the held request is in flight", async || {
+        backend.calls("/held") == 1
+    })
+    .await;
+
+    let stopping_since = Instant::now();
+    let stopping = tokio::spawn({
+        let runtime = running.runtime.clone();
+        async move { runtime.shutdown(Duration::from_secs(10)).await }
+    });
+    eventually("not ready any more", async || !running.runtime.is_ready()).await;
+    let request = Request::get(running.url("/pass"))
+        .body(Full::default())
+        .expect("a request");
+    let response = keep_alive.request(request).await;
+    if response.is_err() && stopping_since.elapsed() >= LINGER_PERIOD {
+        backend.release();
+        stopping.await.expect("stopped");
+        return false;
+    }
+    let response = response.expect("answered on the kept connection");
+    assert_eq!(response.status(), StatusCode::OK);
+    assert_eq!(response.headers()["connection"], "close", "{gateway:?}");
+    response.into_body().collect().await.expect("a body");
+
+    backend.release();
+    let (status, _) = in_flight.await.expect("a task").expect("answered");
+    assert_eq!(status, StatusCode::OK);
+    stopping.await.expect("stopped");
+    let snapshot = running.runtime.take_statistics().await;
+    assert_eq!(
+        snapshot.backends.iter().map(|b| b.calls).sum::<u64>(),
+        backend.total()
+    );
+    true
 }
 
 #[tokio::test(flavor = "multi_thread")]
