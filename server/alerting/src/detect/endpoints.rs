@@ -87,7 +87,8 @@ impl FailureClass {
             return;
         }
         let rule = BurnRule::fast(IncidentSeverity::Critical, subject.limit);
-        let collapse = signals::collapse(periods, subject.limit, min_errors);
+        // Excused responses count as served, which would make those of a scanner usual successes.
+        let collapse = signals::collapse(subject.periods, subject.limit, min_errors);
         let is_burning = judges_share && rule.check(periods, min_errors).is_some();
         let needs_collapse = matches!(
             self.strictness,

@@ -237,3 +237,19 @@ fn a_team_s_acknowledgement_does_not_stop_a_page_that_it_shares_with_another() {
         );
     }
 }
+
+#[test]
+fn a_scanner_that_outlasts_maintenance_does_not_page() {
+    let mut leader = TestLeader::new();
+    let scanned = |status| {
+        except([
+            responses("/users", status, 20),
+            responses("/users", 401, 60),
+        ])
+    };
+    leader.serve(30 * MINUTE_MS, &scanned(200));
+    leader.plan_silence(("fleet", "default"), 0, 20 * MINUTE_MS);
+    leader.serve(20 * MINUTE_MS, &scanned(500));
+    leader.serve(10 * MINUTE_MS, &scanned(200));
+    assert_eq!(leader.pages, [""; 0]);
+}

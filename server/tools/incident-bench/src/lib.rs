@@ -21,7 +21,7 @@ pub use report::IncidentBenchReport;
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub struct IncidentBenchOptions {
     /// The first seed. The rules are tuned on seeds below the default, and reported on the others
-    #[arg(long, default_value_t = 8_000_000)]
+    #[arg(long, default_value_t = 9_000_000)]
     pub seed: u64,
     /// Fleets with ordinary traffic
     #[arg(long, default_value_t = 30)]
