@@ -13,7 +13,7 @@ use crate::group::{TIMEOUT, assert_problem};
 use crate::test_fleet::TestFleet;
 use crate::test_issuer::{AUDIENCE, TestIssuer};
 
-/// Somebody who has signed in, with a token file for the command line.
+/// A signed-in user, with a token file for the command line.
 struct Person<'f> {
     fleet: &'f TestFleet,
     token: String,

@@ -133,7 +133,7 @@ impl ApiCaller {
         self.grants.iter().all(|grant| grant.team.is_some())
     }
 
-    /// What belongs to no fleet (`None`) can mention any, so an isolated grant does not see it.
+    /// A record without a fleet (`None`) may mention any fleet, so an isolated grant does not see it.
     pub fn grants_that_see(&self, fleet: Option<&str>) -> impl Iterator<Item = &Grant> {
         self.grants
             .iter()
