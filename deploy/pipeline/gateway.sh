@@ -3,16 +3,19 @@
 #
 #   gateway.sh check DIR [FLAG...]      on a pull request: fails if DIR is invalid, and prints what would change
 #   gateway.sh publish DIR [FLAG...]    after the merge: publishes, waits, and leaves no node on a version that failed
+#   gateway.sh promote DIR --from FLEET [FLAG...]
+#                                       after that: does the same with this commit, as the other fleet serves it
 #
-# The flags go to `config check` or `config publish`, for example --variables. Removed endpoints and other intended changes are
+# The flags go to `config check`, `publish` or `promote`, for example --strict. Removed endpoints and other intended changes are
 # declared in DIR/expect, where the review sees them; `check` prints the lines.
 #
 # `publish` exits with 5 for a commit that is older than the last published one, unless a FLAG is --allow-older-commit.
+# `promote` does so for a commit that a later one has replaced.
 #
 # KRAKEND_CM_SERVER names the managers, and FLEET the fleet. The job signs in with its own identity; where the CI has none, set
 # KRAKEND_CM_TOKEN to a token with the grant check or publish.
 set -eu
-what=${1:?check or publish} dir=${2:?the directory with the configuration}
+what=${1:?check, publish or promote} dir=${2:?the directory with the configuration}
 shift 2
 fleet=${FLEET:-default}
 
@@ -43,8 +46,12 @@ publish)
     # Without a terminal nothing is asked.
     cm config publish "$dir" --message "$message" --wait --timeout "${TIMEOUT:-3h}" --abort-on-failure "$@" </dev/null
     ;;
+promote)
+    commit=$(git -C "$dir" rev-parse HEAD)
+    cm config promote --commit "$commit" --expect-from "$dir" --wait --timeout "${TIMEOUT:-3h}" --abort-on-failure "$@" </dev/null
+    ;;
 *)
-    echo "usage: $0 check|publish DIR [FLAG...]" >&2
+    echo "usage: $0 check|publish|promote DIR [FLAG...]" >&2
     exit 2
     ;;
 esac

@@ -94,6 +94,7 @@ fn PageRouter(store: AppStore) -> impl IntoView {
         PageRoute::Drift => view! { <pages::configuration::DriftPage store /> }.into_any(),
         PageRoute::Changes => view! { <pages::changes::ChangesPage store /> }.into_any(),
         PageRoute::Review(id) => view! { <pages::changes::ReviewPage store id /> }.into_any(),
+        PageRoute::Promotion => view! { <pages::promotion::PromotionPage store /> }.into_any(),
         PageRoute::Teams => view! { <pages::teams::TeamsPage store /> }.into_any(),
         PageRoute::Incidents(_) => view! { <pages::incidents::IncidentsPage store /> }.into_any(),
         PageRoute::Requests => view! { <pages::requests::RequestsPage store /> }.into_any(),

@@ -36,6 +36,10 @@ pub struct Change {
     pub commit: Option<String>,
     /// SHA-256 of the submitted content without the values of its variables, so the same in every fleet.
     pub source_digest: Option<String>,
+    /// The fleet from which it was promoted.
+    pub promoted_from: Option<String>,
+    /// Set while its owner's serving part has this content.
+    pub serving: Option<crate::Verification>,
     /// The findings that it declares as expected.
     pub expected: Vec<String>,
     /// Its reason for skipping the canary.
@@ -80,6 +84,8 @@ pub struct ChangeReview {
     pub diff: Option<ConfigurationDiff>,
     /// The endpoints that a pending change removes, busiest first.
     pub removed: Vec<RemovedEndpoint>,
+    /// Why the caller cannot approve it although it may review changes, such as being its author.
+    pub approval_refusal: Option<String>,
 }
 
 /// An endpoint that a change removes.

@@ -191,6 +191,13 @@ pub struct ConfigurationDiff {
     /// What the change does to today's clients, the gravest first.
     #[serde(default)]
     pub consequences: Vec<crate::Consequence>,
+    /// The fleet that has `to`, if that is another one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub to_fleet: Option<String>,
+    /// One sentence for each part of the document that was not compared as it is written.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// Response of `GET /v1/fleets/{fleet}/embedded-features`.

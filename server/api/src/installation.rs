@@ -40,6 +40,11 @@ pub struct FleetDefinition {
     pub judge: Option<JudgeSettings>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub declarations: Option<crate::DeclarationRule>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub promotion: Option<crate::PromotionRule>,
+    /// If it is given, it replaces all of the fleet's variables.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub variables: Option<BTreeMap<String, String>>,
     pub checks: BTreeMap<String, ExternalCheckRequest>,
     pub objectives: BTreeMap<String, crate::ObjectiveDefinition>,
     pub teams: BTreeMap<String, crate::TeamGrant>,

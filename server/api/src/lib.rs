@@ -30,6 +30,7 @@ mod notification;
 mod objective;
 mod policy;
 mod problem;
+mod promotion;
 mod request_sample;
 mod restore;
 mod rights;
@@ -111,6 +112,11 @@ pub use policy::{
     RolloutRules, WhenQuiet,
 };
 pub use problem::{PROBLEM_CONTENT_TYPE, Problem};
+pub use promotion::{
+    FleetVariables, OwnerSources, Promoted, PromotionPreview, PromotionReadiness, PromotionRequest,
+    PromotionRule, PromotionStatus, ServingSource, SourceFleet, SourceOverview, SourceStatus,
+    Verification,
+};
 pub use request_sample::{
     BackendCall, BackendFailure, BackendFailureReport, GatewayRejection, RejectedRequests,
     RequestSample, RequestSearchResult, SkippedNode,

@@ -81,6 +81,9 @@ pub struct FleetPolicy {
     /// Absent below feature level 14.
     #[serde(default)]
     pub declarations: Option<crate::DeclarationRule>,
+    /// Set if sources must have served in another fleet first.
+    #[serde(default)]
+    pub promotion: Option<crate::PromotionRule>,
 }
 
 /// Enforces a fleet's policy: only an admin can change it, or override it with a reason.

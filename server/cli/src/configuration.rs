@@ -5,6 +5,7 @@ mod check;
 mod commit;
 mod condition;
 mod default_version;
+mod diff;
 mod diff_request;
 mod diff_text;
 mod draft;
@@ -13,11 +14,13 @@ mod export;
 mod files;
 mod lua_modules;
 mod migrate;
+mod promote;
 mod publish;
 mod publish_command;
 mod released_jobs;
 mod removed_endpoints;
 mod source;
+mod sources;
 mod template;
 mod trial;
 mod wait;
@@ -38,20 +41,17 @@ use super::{
     output::OutputFormat,
     rollout::{self, WaitDeadline},
     tables,
-    teams::{ensure_team_exists, publish::TeamClient},
+    teams::publish::TeamClient,
     watch::WatchArgs,
 };
 use adopt::AdoptNodeConfigArgs;
 use default_version::number_or_newest;
-use diff_request::DiffRequest;
 use publish::print_report;
 use publish_command::PublishArgs;
-use source::ConfigSourceArgs;
-
-use diff_text::format_diff;
 
 pub use diff_text::{change_heading, consequence_lines, format_counts};
 pub use publish::{PostPublishArgs, VersionChanges};
+pub use source::parse_variable;
 pub use wait::may_abort;
 
 #[derive(Subcommand)]
@@ -94,32 +94,15 @@ pub enum ConfigCommand {
         #[arg(long, default_value = "default")]
         fleet: String,
     },
-    /// Compare two versions, or a version and a file, by endpoint and backend
-    Diff {
-        /// Old version number; optional with --file [default: the serving version]
-        #[arg(required_unless_present = "file", value_parser = parse_compared_version)]
-        from: Option<u64>,
-        /// New version number [default: the newest]
-        #[arg(conflicts_with = "file", value_parser = parse_compared_version)]
-        to: Option<u64>,
-        /// Compare with this file or directory instead of a version; `-` reads standard input
-        #[arg(long, value_name = "FILE")]
-        file: Option<PathBuf>,
-        /// Fleet to use
-        #[arg(long, default_value = "default")]
-        fleet: String,
-        /// The file has only this team's endpoints
-        #[arg(long, requires = "file")]
-        team: Option<String>,
-        /// Show a line-by-line diff of the documents instead
-        #[arg(long)]
-        unified: bool,
-        /// Show the values of secrets (operators only), not just which ones differ
-        #[arg(long)]
-        show_secrets: bool,
-        #[command(flatten)]
-        reading: ConfigSourceArgs,
-    },
+    /// Compare two versions, two fleets, or a version and a file, by endpoint and backend
+    Diff(diff::DiffArgs),
+    /// Submit the source that one fleet serves to another, with that fleet's variables
+    ///
+    /// It is an ordinary change there. With --wait, also waits until the source has served for as long as the target's policy
+    /// demands.
+    Promote(promote::PromoteArgs),
+    /// List which commit serves in which fleet, what waits, and what can be promoted
+    Sources(sources::SourcesArgs),
     /// Undo the last change of a team or of the platform, or return the whole fleet to an old version
     Rollback {
         /// Version number to roll back to [default: the last healthy version; at a terminal, a number is required if the newest
@@ -185,7 +168,7 @@ pub enum ConfigCommand {
 impl ConfigCommand {
     pub fn changed_fleet(&self) -> Option<&str> {
         match self {
-            Self::Publish(_) | Self::Rollback { .. } => Some(self.fleet()),
+            Self::Publish(_) | Self::Promote(_) | Self::Rollback { .. } => Some(self.fleet()),
             _ => None,
         }
     }
@@ -206,13 +189,14 @@ impl ConfigCommand {
             Self::Try(trial::TryArgs { fleet, .. })
             | Self::List { fleet, .. }
             | Self::Show { fleet, .. }
-            | Self::Diff { fleet, .. }
+            | Self::Diff(diff::DiffArgs { fleet, .. })
+            | Self::Promote(promote::PromoteArgs { fleet, .. })
             | Self::Rollback { fleet, .. }
             | Self::Export { fleet, .. }
             | Self::Wait { fleet, .. } => fleet,
             // The fleet is not known yet: `adopt` takes it from the node.
             Self::Adopt(_) => "",
-            Self::Migrate(_) => "",
+            Self::Migrate(_) | Self::Sources(_) => "",
         }
     }
 
@@ -254,51 +238,9 @@ impl ConfigCommand {
                 default_version::note_unserved_newest(client, &fleet, number.is_none()).await;
                 Ok(())
             }
-            Self::Diff {
-                from,
-                to,
-                file,
-                fleet,
-                team,
-                unified,
-                show_secrets,
-                reading,
-            } => {
-                ensure_team_exists(client, &fleet, team.as_deref()).await?;
-                let document = match &file {
-                    Some(file) => {
-                        let source = reading.read(client, file, &fleet, output).await?;
-                        source.store_reviewable(client, &fleet).await?;
-                        Some(source.document)
-                    }
-                    None => None,
-                };
-                let request = DiffRequest {
-                    fleet: &fleet,
-                    team: team.as_deref(),
-                    from,
-                    to,
-                    show_secrets,
-                    document,
-                };
-                let diff = request.send(client).await?;
-                let declared = file.as_deref().map(expectations::read_from_directory);
-                let declared = declared.transpose()?.unwrap_or_default();
-                output.print(&diff, |diff| {
-                    if unified {
-                        let files: String =
-                            diff.files.iter().map(|it| it.unified.as_str()).collect();
-                        return format!("{}{files}", diff.unified).trim_end().to_owned();
-                    }
-                    let undeclared = expectations::format_undeclared(diff, &declared);
-                    format_diff(diff)
-                        + &undeclared.map(|it| format!("\n\n{it}")).unwrap_or_default()
-                })?;
-                let takes_default =
-                    team.is_none() && if file.is_some() { from } else { to }.is_none();
-                default_version::note_unserved_newest(client, &fleet, takes_default).await;
-                Ok(())
-            }
+            Self::Diff(diff) => diff.run(client, output).await,
+            Self::Promote(promote) => promote.run(client, output).await,
+            Self::Sources(sources) => sources.run(client, output).await,
             Self::Rollback {
                 team,
                 platform,
@@ -402,9 +344,4 @@ impl ConfigCommand {
 fn parse_version(text: &str) -> Result<u64, &'static str> {
     let number = text.strip_prefix('v').unwrap_or(text);
     number.parse().map_err(|_| "expected a number")
-}
-
-fn parse_compared_version(text: &str) -> Result<u64, &'static str> {
-    text.parse()
-        .map_err(|_| "expected a version number; name a file or directory with --file")
 }

@@ -14,6 +14,7 @@ use super::{
     rollout::{self, StartRolloutArgs, WaitArgs, describe, lookup::explain_error},
     table::TextTable,
     tables::{self, or_dash},
+    variables::VariablesArgs,
     watch::WatchArgs,
 };
 
@@ -39,6 +40,9 @@ pub enum FleetsCommand {
     /// Without arguments, shows the policy, the freeze status, and the plan that a rollout would follow. Each flag changes only its
     /// own setting. A rollout in progress keeps the policy that it started with.
     Policy(FleetPolicyArgs),
+    /// Show or change the values that every publication to a fleet gets for `${NAME}` and a template's `env`
+    #[command(alias = "variable", alias = "vars")]
+    Variables(VariablesArgs),
     /// Manage the external checks that a fleet's rollouts must pass: set, remove. `fleets policy` lists them
     #[command(subcommand)]
     Check(ExternalCheckCommand),
@@ -106,6 +110,7 @@ impl FleetsCommand {
         match self {
             Self::List(_) | Self::Create { .. } | Self::Remove { .. } => None,
             Self::Policy(policy) => policy.changed_fleet(),
+            Self::Variables(variables) => variables.changed_fleet(),
             Self::Check(check) => Some(check.fleet()),
             Self::Enforce { fleet, .. }
             | Self::Unenforce { fleet }
@@ -129,6 +134,7 @@ impl FleetsCommand {
                 );
                 output.print_confirmation("remove-fleet", &name, &text)
             }
+            Self::Variables(variables) => variables.run(client, output).await,
             Self::Check(checks) => {
                 explain_error(client, checks.fleet(), checks.run(client, output).await).await
             }

@@ -70,6 +70,7 @@ mod time_range;
 mod timeline;
 mod token_defaults;
 mod tokens;
+mod variables;
 mod watch;
 
 pub use commands::{OperatorCommand, run};

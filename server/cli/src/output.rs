@@ -118,6 +118,8 @@ pub const EXIT_REFUSED: u8 = 3;
 pub const EXIT_TIMEOUT: u8 = 4;
 /// Exit code of `config wait` when another publication superseded the version's staged rollout.
 pub const EXIT_SUPERSEDED: u8 = 5;
+/// Exit code of a strict wait when the content serves, but no rollout has judged it.
+pub const EXIT_UNJUDGED: u8 = 6;
 /// Exit code of `diff` when the group differs from the file.
 pub const EXIT_DRIFT: u8 = 2;
 /// Exit code for an invalid command line.

@@ -6,6 +6,7 @@ mod flags;
 pub mod format;
 pub mod judge_flags;
 pub mod lookup;
+mod promotion;
 
 use krakend_api as api;
 
@@ -40,6 +41,8 @@ pub struct FleetPolicyArgs {
     flags: Box<PolicyFlags>,
     #[command(flatten)]
     judge: Box<RolloutJudgeFlags>,
+    #[command(flatten)]
+    promotion: Box<promotion::PromotionFlags>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -55,6 +58,7 @@ impl FleetPolicyArgs {
         if self.preset.is_none()
             && self.flags.is_empty()
             && self.judge.is_empty()
+            && self.promotion.is_empty()
             && self.require_declarations.is_none()
         {
             return None;
@@ -67,6 +71,7 @@ impl FleetPolicyArgs {
         if !self.judge.is_empty() && self.preset != Some(PolicyPreset::None) {
             require_judge_support(&fetch(client, fleet).await?)?;
         }
+        self.promotion.store(client, fleet).await?;
         let mut fleet_policy = match self.preset {
             None if flags.is_empty() => fetch(client, fleet).await?,
             None | Some(PolicyPreset::Recommended) => {

@@ -26,6 +26,8 @@ impl Resource for api::DeclarationRule {}
 impl Resource for api::Destination {}
 impl Resource for api::Enforcement {}
 impl Resource for api::ExternalCheck {}
+impl Resource for api::FleetVariables {}
+impl Resource for api::PromotionRule {}
 impl Resource for api::JudgeSettings {}
 impl Resource for api::Objective {}
 impl Resource for api::Team {}

@@ -39,7 +39,7 @@ impl OpenFlags {
         // Elsewhere `--team` is a filter, whose absence means all teams.
         let team_permission = match names.as_slice() {
             ["config", "check" | "diff"] => Some(Permission::Check),
-            ["config", "publish" | "try" | "rollback"] => Some(Permission::Publish),
+            ["config", "publish" | "promote" | "try" | "rollback"] => Some(Permission::Publish),
             ["config", "export"] => Some(Permission::Inspect),
             _ => None,
         };

@@ -433,4 +433,8 @@ pub enum Command {
         is_required: bool,
         by: String,
     },
+    Promotion {
+        fleet: FleetName,
+        command: Box<crate::PromotionCommand>,
+    },
 }

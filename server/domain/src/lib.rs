@@ -32,6 +32,7 @@ mod node_operations;
 mod node_profile;
 mod notification;
 mod outcome;
+mod promotion;
 mod record;
 mod resource;
 mod restore_review;
@@ -132,6 +133,10 @@ pub use notification::{
     MICROSOFT_TEAMS_LEVEL, NotificationCommand, NotificationFormat, SecretText,
 };
 pub use outcome::{ApplyOutcome, CommandError, CommandOutput};
+pub use promotion::{
+    FleetVariables, PromotionCommand, PromotionRule, SourceDocument, SourceRecord, SourceRollback,
+    UnprovenSource, Verification,
+};
 pub use record::{RecordDecodeError, RecordKey};
 pub use resource::ResourceKey;
 pub use restore_review::{RestoreReview, RevertedNode};

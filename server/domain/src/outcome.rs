@@ -253,6 +253,12 @@ pub enum CommandError {
         "this version has content that was published before, and {0}; choose another, or export it and run `config publish --retry`"
     )]
     BarredVersion(String),
+    #[error("fleet {fleet} takes {rule}, and {reason}")]
+    UnprovenSource {
+        fleet: FleetName,
+        rule: crate::PromotionRule,
+        reason: crate::UnprovenSource,
+    },
 }
 
 impl CommandError {

@@ -138,6 +138,9 @@ pub enum RecordKey {
     RestoreReview,
     /// Marks an incident that only its own team has acknowledged.
     TeamAcknowledgement(u64),
+    PromotionRule(FleetName),
+    FleetVariables(FleetName),
+    Source(FleetName, crate::Owner, crate::Digest),
 }
 
 /// A persisted record that cannot be read.
@@ -259,6 +262,9 @@ impl RecordKey {
             Self::TeamChange(..) => "team's publication",
             Self::PlatformChange(..) => "platform's change",
             Self::Owner(..) => "owner",
+            Self::PromotionRule(_) => "promotion rule",
+            Self::FleetVariables(_) => "variables",
+            Self::Source(..) => "source",
             Self::ChangeCounters(_) => "counters of changes",
             Self::VersionTeams(..) => "version's teams",
             Self::TrailRecord(..) => "audited request",

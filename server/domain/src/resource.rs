@@ -33,6 +33,8 @@ pub enum ResourceKey {
     TeamEndpoints(FleetName, String),
     Declarations(FleetName),
     RuleCombination,
+    PromotionRule(FleetName),
+    Variables(FleetName),
 }
 
 impl fmt::Display for ResourceKey {
@@ -46,6 +48,8 @@ impl fmt::Display for ResourceKey {
             Self::Check(fleet, name) => write!(f, "check {name} of fleet {fleet}"),
             Self::Enforcement(fleet) => write!(f, "enforcement of fleet {fleet}"),
             Self::Declarations(fleet) => write!(f, "rule for declarations of fleet {fleet}"),
+            Self::PromotionRule(fleet) => write!(f, "promotion rule of fleet {fleet}"),
+            Self::Variables(fleet) => write!(f, "list of variables of fleet {fleet}"),
             Self::Freeze(fleet) => write!(f, "freeze of fleet {fleet}"),
             Self::Destination(name) => write!(f, "destination {name}"),
             Self::SignInProvider(name) => write!(f, "sign-in provider {name}"),
@@ -82,6 +86,11 @@ impl ClusterState {
             ResourceKey::Declarations(fleet) => {
                 self.fleet(fleet)?;
                 encode(&self.requires_declarations(fleet))
+            }
+            ResourceKey::PromotionRule(fleet) => encode(self.promotion_rule(fleet)?),
+            ResourceKey::Variables(fleet) => {
+                self.fleet(fleet)?;
+                encode(self.fleet_variables(fleet))
             }
             ResourceKey::Freeze(fleet) => encode(self.freeze(fleet)?),
             ResourceKey::Destination(name) => {

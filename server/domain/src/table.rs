@@ -3,6 +3,7 @@
 //! Stored structs are positional, so a new field needs a new [`Format`]. Any earlier format is
 //! migrated when it is read, and is still written until the group's feature level has been raised.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -94,6 +95,15 @@ impl<R: Record> Table<R> {
     /// The fleet's records, in the order of their ids.
     pub fn of(&self, fleet: &FleetName) -> impl DoubleEndedIterator<Item = &Arc<R>> + use<'_, R> {
         self.rows.get(fleet).into_iter().flat_map(OrdMap::values)
+    }
+
+    pub fn range(
+        &self,
+        fleet: &FleetName,
+        ids: RangeInclusive<R::Id>,
+    ) -> impl Iterator<Item = &Arc<R>> + use<'_, R> {
+        let rows = self.rows.get(fleet).map(|rows| rows.range(ids));
+        rows.into_iter().flatten().map(|(_, row)| row)
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&FleetName, &R::Id, &Arc<R>)> {

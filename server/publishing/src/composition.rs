@@ -251,21 +251,17 @@ impl FleetComposer {
 
     /// The digest of what a document has outside the teams' prefixes.
     pub fn platform_digest(&self, document: &[u8]) -> Result<Digest, DocumentError> {
-        match self.split(document) {
-            Ok(parts)
-                if parts
-                    .teams()
-                    .values()
-                    .any(|part| !part.endpoints.is_empty()) =>
-            {
-                digest_of(
-                    &parts
-                        .with_platform("", TeamEndpoints::default())
-                        .into_document(),
-                )
-            }
-            _ => digest_of(document),
+        digest_of(self.without_teams(document).as_deref().unwrap_or(document))
+    }
+
+    /// The document without the endpoints under the teams' prefixes, or `None` if it has none.
+    pub(crate) fn without_teams(&self, document: &[u8]) -> Option<Vec<u8>> {
+        let parts = self.split(document).ok()?;
+        if parts.teams().values().all(|part| part.endpoints.is_empty()) {
+            return None;
         }
+        let platform = parts.with_platform("", TeamEndpoints::default());
+        Some(platform.into_document())
     }
 
     /// Says whose endpoint each finding is about, because positions in a composed document mean
@@ -303,7 +299,7 @@ impl FleetComposer {
         Ok(checker.into_violations())
     }
 
-    fn file_content(&self, file: &FileRef) -> Option<Vec<u8>> {
+    pub(crate) fn file_content(&self, file: &FileRef) -> Option<Vec<u8>> {
         let stored = self.state.file(&self.fleet, &file.sha256.parse().ok()?)?;
         // The size in the manifest is only the author's claim.
         zstd::stream::decode_all(stored.body.as_ref()).ok()

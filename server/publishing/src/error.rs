@@ -98,4 +98,8 @@ pub enum AdmissionError {
         "the team's endpoints have {0} bytes when compressed, and the limit is {max}: divide them among two teams", max = UploadChunk::MAX_BYTES
     )]
     TeamTooLarge(usize),
+    #[error(
+        "the template was rendered with another {name} than fleet {fleet} has: publish the template again, or promote it"
+    )]
+    RenderedWithOtherValue { fleet: FleetName, name: String },
 }

@@ -12,19 +12,23 @@ use crate::{
     AdmissionContext, AdmissionError, ComposeError, FleetComposer, Precondition, PublishContext,
     PublishError, TeamDraft, UndeclaredLosses,
     diff::Consequence,
-    digests,
     document::{DocumentError, LARGE_DOCUMENT_BYTES},
     edit::admit_edit,
     endpoints_base, legacy, losses,
     revert::declare_revert,
+    source::{self, FilledDraft},
     submission::{Submission, Submitted, new_version, submit},
 };
 
+/// A team's source shares a log entry with its endpoints. A larger one cannot be promoted.
+const MAX_SOURCE_BYTES: usize = 1 << 20;
+
 /// A document that has not been checked yet. A team's has only its endpoints.
+#[derive(Clone)]
 pub struct Draft {
     pub fleet: FleetName,
     pub body: Bytes,
-    /// Its digests are computed from the body.
+    /// Its digests are computed from the body. A promotion names its source itself.
     pub request: ChangeRequest,
     /// The version that the platform takes for the newest, or `None` for a fleet's first version.
     pub parent: Option<Digest>,
@@ -33,6 +37,7 @@ pub struct Draft {
 }
 
 /// The starting point of an edit.
+#[derive(Clone)]
 pub enum DraftBase {
     Version(u64),
     /// A result of [`endpoints_base`].
@@ -115,6 +120,7 @@ pub async fn check<C: AdmissionContext>(
                 return Err(refusal.clone().into());
             }
             CommandError::FailedContent { .. } | CommandError::BarredContent(_) => "failed-content",
+            CommandError::UnprovenSource { .. } => "unproven-source",
             _ => "refused-for-now",
         };
         let message = format!("publishing it with the same options will be refused: {refusal}");
@@ -129,6 +135,16 @@ pub async fn check<C: AdmissionContext>(
 }
 
 async fn prepare<C: AdmissionContext>(
+    context: &C,
+    draft: &Draft,
+) -> Result<PreparedDraft, PublishError<C::Error>> {
+    let FilledDraft { draft, warnings } = source::fill_in(context, draft).await?;
+    let mut prepared = prepare_filled(context, &draft).await?;
+    prepared.submission.warnings.prepend(warnings);
+    Ok(prepared)
+}
+
+async fn prepare_filled<C: AdmissionContext>(
     context: &C,
     draft: &Draft,
 ) -> Result<PreparedDraft, PublishError<C::Error>> {
@@ -153,8 +169,9 @@ async fn find_repeated_job<C: AdmissionContext>(
 ) -> Result<Option<Submission>, PublishError<C::Error>> {
     let state = context.latest_state().await?;
     let mut request = scoped_request(&state, draft)?;
-    let body = draft.body.clone();
-    let Ok(digests) = context.run(move || digests::of_input(&body)).await? else {
+    let input = draft.clone();
+    let composer = FleetComposer::new(&state, &draft.fleet);
+    let Ok(digests) = context.run(move || input.digests(Some(&composer))).await? else {
         return Ok(None);
     };
     request.digests = digests;
@@ -228,13 +245,14 @@ async fn prepare_document<C: AdmissionContext>(
         .as_ref()
         .map(|state| FleetComposer::new(state, fleet));
     let is_quick = composer.is_none() && draft.body.len() < LARGE_DOCUMENT_BYTES;
-    let body = draft.body.clone();
-    let author = request.author.clone();
+    let input = draft.clone();
     let read = move || -> Result<_, DocumentError> {
-        let mut digests = digests::of_input(&body)?;
+        let mut digests = input.digests(composer.as_ref())?;
         if let Some(composer) = composer {
-            digests.part = composer.platform_digest(&body)?;
-            digests.legacy = legacy::digest_of_part(&composer, &body, &author).or(digests.legacy);
+            let Draft { body, request, .. } = &input;
+            digests.part = composer.platform_digest(body)?;
+            digests.legacy =
+                legacy::digest_of_part(&composer, body, &request.author).or(digests.legacy);
         }
         Ok(digests)
     };
@@ -278,18 +296,34 @@ async fn prepare_endpoints<C: AdmissionContext>(
     let team_draft = TeamDraft::read(context, &composer, team, &draft.body).await?;
     let mut request = scoped_request(&composer.state, draft)?;
     let part = team_draft.digest()?;
-    let body = draft.body.clone();
+    let input = draft.clone();
+    let reader = composer.clone();
+    let read = move || -> Result<_, DocumentError> {
+        Ok((
+            input.digests(None)?,
+            source::source_document(&reader, &input.body)?,
+        ))
+    };
+    let (digests, source) = context.run(read).await??;
     request.digests = ContentDigests {
         part,
         legacy: Some(part),
-        ..context.run(move || digests::of_input(&body)).await??
+        ..digests
     };
+    // New specs run in a rollout of their own, because a promotion rule can depend on them.
+    let serving = composer
+        .state
+        .serving_source(&draft.fleet, request.kind.owner());
+    let has_new_specs =
+        digests.specs.is_some() && serving.is_some_and(|serving| serving.specs != digests.specs);
+    let is_served = team_draft.is_served && !has_new_specs;
     let mut submission = Submission {
         fleet: draft.fleet.clone(),
         request,
         content: ChangeContent::Endpoints {
             content: team_draft.content()?,
-            is_served: team_draft.is_served,
+            is_served,
+            source: Some(source).filter(|source| source.body.len() <= MAX_SOURCE_BYTES),
         },
         precondition: None,
         warnings: ConfigReport::default(),
@@ -299,7 +333,7 @@ async fn prepare_endpoints<C: AdmissionContext>(
         submission.decide(context, &composer.state),
         Ok(Decision::Unchanged(_))
     );
-    if is_unchanged || team_draft.is_served {
+    if is_unchanged || is_served {
         submission.precondition = Some(Precondition::same_composition(
             &composer.state,
             &draft.fleet,

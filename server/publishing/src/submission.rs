@@ -66,14 +66,19 @@ async fn attempt<C: PublishContext>(
         Err(error) => Err(error),
     };
     // The first attempt of a retried request may have changed what the checks see.
-    match Box::pin(context.previous_result()).await? {
-        Some(write) => Ok(Receipt {
-            change: receipt_of(write.as_ref()),
-            write: Some(write),
-            warnings: ConfigReport::default(),
-        }),
-        None => unwritten,
-    }
+    previous_receipt(context).await?.map_or(unwritten, Ok)
+}
+
+/// The receipt of an earlier attempt of this request, if that was written.
+pub async fn previous_receipt<C: PublishContext>(
+    context: &C,
+) -> Result<Option<Receipt<C::Write>>, PublishError<C::Error>> {
+    let write = Box::pin(context.previous_result()).await?;
+    Ok(write.map(|write| Receipt {
+        change: receipt_of(write.as_ref()),
+        write: Some(write),
+        warnings: ConfigReport::default(),
+    }))
 }
 
 impl Submission {
@@ -87,7 +92,9 @@ impl Submission {
             return legacy::decide(state, self);
         }
         let submitter = context.submitter(state, &self.fleet);
-        Proposal::new(state, &self.fleet, &self.request, &submitter, &self.content).decide()
+        Proposal::new(state, &self.fleet, &self.request, &submitter, &self.content)
+            .at(state.time_at(context.now_ms()))
+            .decide()
     }
 }
 
@@ -100,7 +107,13 @@ async fn find_unchanged<C: AdmissionContext>(
         let Ok(Decision::Unchanged(receipt)) = submission.decide(context, state) else {
             return None;
         };
-        (!state.needs_record_of(&submission.fleet, &submission.request)).then_some(receipt)
+        let Submission {
+            fleet,
+            request,
+            content,
+            ..
+        } = submission;
+        (!state.needs_record_of(fleet, request, content)).then_some(receipt)
     };
     let repeats_parent = matches!(
         &submission.content,

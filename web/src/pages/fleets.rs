@@ -8,7 +8,7 @@ use crate::pure::{format, requirement::Requirement, route};
 use crate::ui::button::{ActionButton, confirm};
 use crate::ui::control::SegmentedControl;
 use crate::ui::dialog::ModalDialog;
-use crate::ui::layout::PageHeader;
+use crate::ui::layout::{HeaderTabs, PageHeader};
 use gloo_net::http::Method;
 use krakend_api::{EmbeddedFeatures, Fleet, GatewayKind, Permission, RolloutRequest};
 use leptos::prelude::*;
@@ -29,6 +29,14 @@ fn fleet_url(name: &str, engine: Option<GatewayKind>) -> String {
     route::build_url(&path, &[("gateway", &engine)])
 }
 
+pub fn tabs(current: usize) -> AnyView {
+    let tabs = vec![
+        ("/fleets".to_owned(), "Fleets", None),
+        ("/fleets/promotion".to_owned(), "Promotion", None),
+    ];
+    view! { <HeaderTabs tabs current /> }.into_any()
+}
+
 #[component]
 pub fn FleetsPage(store: AppStore) -> impl IntoView {
     let creating = RwSignal::new(false);
@@ -36,7 +44,7 @@ pub fn FleetsPage(store: AppStore) -> impl IntoView {
     let count = Signal::derive(move || format::count(fleets.with(Vec::len) as u64, "fleet"));
     let actions = view! { <ActionButton store label="Create fleet" needs={Requirement::everywhere(Permission::Operate)} class="primary add" testid="create-fleet" run=move || creating.set(true) /> }.into_any();
     view! {
-        <PageHeader store title="Fleets" context=count actions />
+        <PageHeader store title="Fleets" context=count middle=tabs(0) actions />
         <div class="page-text cell"><p class="text">"A fleet is a set of nodes that share one configuration, such as staging or production."</p></div>
         <table class="table fleets-table" data-testid="fleets">
             <thead><tr><th scope="col">"Name"</th><th class="number" scope="col">"Nodes"</th><th class="hide-phone" scope="col">"Serving"</th><th scope="col">"Engine"</th><th class="hide-phone" scope="col">"Rollouts"</th><th><span class="reader">"Actions"</span></th></tr></thead>

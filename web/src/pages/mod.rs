@@ -14,6 +14,7 @@ pub mod node;
 pub mod nodes;
 pub mod notifications;
 pub mod overview;
+pub mod promotion;
 pub mod requests;
 pub mod teams;
 pub mod tokens;

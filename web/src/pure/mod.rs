@@ -24,6 +24,7 @@ pub mod log_axis;
 pub mod nodes;
 pub mod objective;
 pub mod policy;
+pub mod promotion;
 pub mod removed_endpoints;
 pub mod request_search;
 pub mod requirement;

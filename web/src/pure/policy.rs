@@ -185,6 +185,7 @@ mod tests {
 
     fn response(policy: Option<RolloutPolicy>, preview: Option<RolloutPreview>) -> Value {
         let response = FleetPolicy {
+            promotion: None,
             declarations: None,
             judge: None,
             enforcement: None,

@@ -80,6 +80,8 @@ mod tests {
             consequences: Vec::new(),
             lost_protections: Vec::new(),
             changed_protections: Vec::new(),
+            to_fleet: None,
+            warnings: Vec::new(),
             certificate_warnings: Vec::new(),
             fleet: "default".to_owned(),
             from: 1,

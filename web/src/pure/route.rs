@@ -32,6 +32,8 @@ pub enum PageRoute {
     RateLimits,
     Notifications,
     Fleets,
+    /// Owners against fleets.
+    Promotion,
     Managers,
     Licence,
     Events,
@@ -189,7 +191,7 @@ impl PageLocation {
                 NavSection::Access
             }
             PageRoute::Notifications => NavSection::Notifications,
-            PageRoute::Fleets => NavSection::Fleets,
+            PageRoute::Fleets | PageRoute::Promotion => NavSection::Fleets,
             PageRoute::Managers => NavSection::Managers,
             PageRoute::Licence => NavSection::Licence,
             PageRoute::Events => NavSection::Events,
@@ -251,6 +253,7 @@ fn parse_path(path: &str) -> PageRoute {
         ["access", "limits"] => PageRoute::RateLimits,
         ["notifications"] => PageRoute::Notifications,
         ["fleets"] => PageRoute::Fleets,
+        ["fleets", "promotion"] => PageRoute::Promotion,
         ["managers"] => PageRoute::Managers,
         ["licence"] => PageRoute::Licence,
         ["events"] => PageRoute::Events,

@@ -10,6 +10,7 @@ use serde_json::{Map, Value};
 use super::ChangeId;
 use crate::{
     client::ApiClient,
+    configuration::may_abort,
     follow::{POLL_INTERVAL, is_permanent},
     hint::fleet_flag,
     output::{EXIT_REFUSED, EXIT_SUPERSEDED, EXIT_TIMEOUT, ExitCodeError, OutputFormat},
@@ -104,5 +105,39 @@ pub async fn follow(
         }
         last_line = line;
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// A change that the caller has just submitted.
+pub struct AwaitedChange<'a> {
+    pub fleet: &'a str,
+    pub id: ChangeId,
+    pub author: &'a str,
+    /// The status that has been printed.
+    pub shown: String,
+}
+
+impl AwaitedChange<'_> {
+    /// Ends with the change's outcome. With `cancels`, the caller's own change does not outlast the deadline.
+    pub async fn wait(
+        self,
+        client: &ApiClient,
+        deadline: WaitDeadline,
+        cancels: bool,
+        output: OutputFormat,
+    ) -> anyhow::Result<()> {
+        let Self { fleet, id, .. } = self;
+        let mut last = follow(client, fleet, id, self.shown.clone(), deadline, output).await?;
+        if last.status.is_pending() && cancels && may_abort(client, self.author, output).await? {
+            if output == OutputFormat::Table {
+                print_stderr!("the wait timed out, and {}", last.status_line());
+            }
+            last = super::act(client, fleet, id, "/cancel").await?;
+        }
+        last.verdict(fleet, id)?;
+        if output == OutputFormat::Table && last.status_line() != self.shown {
+            output.print(&last, ChangeProgress::status_line)?;
+        }
+        Ok(())
     }
 }

@@ -3,6 +3,7 @@
 pub mod follow;
 mod released;
 mod review;
+pub mod strict;
 pub mod undo;
 
 use std::{fmt, str::FromStr};
@@ -58,6 +59,8 @@ enum QueueCommand {
         /// Maximum time to wait, for example 30m [default: no limit]
         #[arg(long, value_name = "TIME", value_parser = parse_duration)]
         timeout: Option<u64>,
+        #[command(flatten)]
+        strict: strict::StrictArgs,
     },
     /// Approve a change, which then starts or enters the queue
     Approve {
@@ -128,11 +131,19 @@ impl QueueArgs {
             Some(QueueCommand::Show { id }) => {
                 return review::show(client, fleet, *id, output).await;
             }
-            Some(QueueCommand::Wait { id, timeout }) => {
+            Some(QueueCommand::Wait {
+                id,
+                timeout,
+                strict,
+            }) => {
+                strict.require_support(client, fleet).await?;
                 let deadline = WaitDeadline::from_now(*timeout);
                 let last =
                     follow::follow(client, fleet, *id, String::new(), deadline, output).await?;
                 last.verdict(fleet, *id)?;
+                strict
+                    .verify(client, fleet, Some(*id), deadline, output)
+                    .await?;
                 last
             }
             Some(QueueCommand::Approve { id }) => {

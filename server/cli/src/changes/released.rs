@@ -30,6 +30,7 @@ pub async fn review(
         change,
         diff,
         removed: Vec::new(),
+        approval_refusal: None,
     })
 }
 
@@ -48,6 +49,8 @@ fn to_change(fleet: &str, publication: api::Publication) -> api::Change {
         author: publication.author,
         commit: None,
         source_digest: None,
+        promoted_from: None,
+        serving: None,
         expected: Vec::new(),
         urgent: None,
         is_overridden: false,

@@ -48,9 +48,12 @@ fn format_review(review: &api::ChangeReview) -> String {
     }
     if change.status == PublicationStatus::AwaitingApproval {
         let target = format!("{}{}", change.id, fleet_flag(&change.fleet));
-        sections.push(format!(
-            "decide with `queue approve {target}` or `queue reject {target} --reason TEXT`"
-        ));
+        sections.push(match &review.approval_refusal {
+            Some(refusal) => format!("you cannot approve it, because {refusal}"),
+            None => format!(
+                "decide with `queue approve {target}` or `queue reject {target} --reason TEXT`"
+            ),
+        });
     }
     sections.retain(|section| !section.is_empty());
     // Authors choose this text, and must not be able to redraw the reviewer's terminal.
@@ -68,6 +71,7 @@ fn format_facts(change: &api::Change) -> String {
             Some(format!("{} at {}", change.author, change.submitted_at)),
         ),
         ("commit", change.commit.clone()),
+        ("promoted from", change.promoted_from.clone()),
         ("message", one_line(&change.message)),
         ("expects", one_line(&change.expected.join(", "))),
         ("urgent", change.urgent.as_deref().and_then(one_line)),

@@ -45,6 +45,9 @@ impl CheckArgs {
             // The manager checks the specs against the grant.
             source.store_reviewable(client, fleet).await?;
         }
+        if source.is_rendered_with_values {
+            source.store_template(client, fleet).await?;
+        }
         source.check_files(client, fleet, output).await?;
         let query = [
             ("summary", Some((output == OutputFormat::Table).to_string())),

@@ -32,7 +32,7 @@ fn is_commit(text: &str) -> bool {
     (7..=64).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-fn parse_commit(text: &str) -> Result<String, &'static str> {
+pub fn parse_commit(text: &str) -> Result<String, &'static str> {
     let text = text.trim();
     if !is_commit(text) {
         return Err("expected 7 to 64 hexadecimal digits, as `git rev-parse HEAD` prints them");

@@ -16,6 +16,7 @@ pub struct DiffRequest<'a> {
     pub team: Option<&'a str>,
     pub from: Option<u64>,
     pub to: Option<u64>,
+    pub to_fleet: Option<&'a str>,
     pub show_secrets: bool,
     pub document: Option<Vec<u8>>,
 }
@@ -27,6 +28,7 @@ impl DiffRequest<'_> {
             ("from", self.from.map(|number| number.to_string())),
             ("to", self.to.map(|number| number.to_string())),
             ("team", self.team.map(Into::into)),
+            ("to_fleet", self.to_fleet.map(Into::into)),
             ("secrets", Some(secrets.into())),
         ];
         let path = with_query(&fleet_path(self.fleet, "/diff"), &query);

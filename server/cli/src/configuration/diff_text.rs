@@ -24,7 +24,7 @@ pub fn format_team_changes(diff: &api::ConfigurationDiff) -> String {
     format_changes(diff, format_counts(diff), "config diff --file")
 }
 
-fn format_changes(
+pub fn format_changes(
     diff: &api::ConfigurationDiff,
     heading: String,
     full_list_command: &str,
@@ -45,10 +45,16 @@ fn format_changes(
 
 /// Formats the structural differences as human-readable text.
 pub fn format_diff(diff: &api::ConfigurationDiff) -> String {
-    let to = match diff.to {
-        0 => "the file".into(),
-        number => format!("v{number}"),
+    let to = match (diff.to, &diff.to_fleet) {
+        (number, Some(fleet)) => format!("v{number} of {fleet}"),
+        (0, None) => "the file".into(),
+        (number, None) => format!("v{number}"),
     };
+    format_diff_to(diff, &to)
+}
+
+/// Like [`format_diff`], with a name for the new side.
+pub fn format_diff_to(diff: &api::ConfigurationDiff, to: &str) -> String {
     let mut lines = vec![format!(
         "{}: v{} → {to}: {}",
         diff.fleet,
@@ -142,6 +148,8 @@ mod tests {
             consequences: Vec::new(),
             lost_protections: vec!["a check".into()],
             changed_protections: Vec::new(),
+            to_fleet: None,
+            warnings: Vec::new(),
             certificate_warnings: Vec::new(),
         };
         let text = format_diff_summary(&diff);

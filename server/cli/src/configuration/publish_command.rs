@@ -5,6 +5,7 @@ use krakend_log::print_stderr;
 
 use super::{
     condition::{self, EarlierVersion, PublishCondition},
+    default_version,
     diff_request::DiffRequest,
     diff_text,
     draft::{CONFIRM_REMOVALS, Draft, DraftArgs},
@@ -14,6 +15,7 @@ use super::{
 };
 use crate::{
     api_path::percent_encode,
+    changes::{ChangeId, fetch_owner, strict::StrictArgs},
     client::ApiClient,
     output::{EXIT_USAGE, ExitCodeError, OutputFormat},
     rollout::StartRolloutArgs,
@@ -21,6 +23,7 @@ use crate::{
 };
 
 #[derive(clap::Args)]
+#[command(mut_arg("strict", |flag| flag.requires("wait").conflicts_with("if_empty")))]
 pub struct PublishArgs {
     #[command(flatten)]
     pub draft: DraftArgs,
@@ -32,6 +35,8 @@ pub struct PublishArgs {
     condition: PublishCondition,
     #[command(flatten)]
     after: PostPublishArgs,
+    #[command(flatten)]
+    strict: StrictArgs,
 }
 
 impl PublishArgs {
@@ -44,20 +49,48 @@ impl PublishArgs {
         condition
             .await_fleet(client, &self.draft.fleet, output)
             .await?;
+        let Self { strict, after, .. } = self;
+        let fleet = &self.draft.fleet.clone();
+        strict.require_support(client, fleet).await?;
         let draft = self
             .draft
             .read(client, condition.if_changed, output)
             .await?;
-        let Some(team) = &self.draft.team else {
-            return self.run_for_platform(client, draft, output).await;
+        let deadline = after.deadline();
+        let change = match &self.draft.team {
+            Some(team) => {
+                let team = TeamClient {
+                    client,
+                    fleet,
+                    team,
+                    output,
+                };
+                self.run_for_team(team, draft).await?
+            }
+            None => self.run_for_platform(client, draft, output).await?,
         };
-        let team = TeamClient {
-            client,
-            fleet: &self.draft.fleet,
-            team,
-            output,
-        };
-        self.run_for_team(team, draft).await
+        match deadline {
+            Some(deadline) => strict.verify(client, fleet, change, deadline, output).await,
+            None => Ok(()),
+        }
+    }
+
+    /// The change that has the published content. A publication that withdraws a pending change names none.
+    async fn change_of(
+        &self,
+        client: &ApiClient,
+        published: &api::Published,
+    ) -> anyhow::Result<Option<ChangeId>> {
+        let mut id = published.change.clone();
+        if id.is_none() && self.strict.strict {
+            let fleet = &self.draft.fleet;
+            let serving = default_version::number_or_serving(client, fleet, None).await?;
+            if serving == published.number {
+                let owner = fetch_owner(client, fleet, None).await?;
+                id = owner.and_then(|owner| owner.serving_change);
+            }
+        }
+        Ok(id.and_then(|id| id.parse().ok()))
     }
 
     /// The version that makes publishing unnecessary, where the managers do not decide that.
@@ -93,7 +126,7 @@ impl PublishArgs {
             owner,
         }: Draft,
         output: OutputFormat,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<Option<ChangeId>> {
         let fleet = &self.draft.fleet.clone();
         let Self {
             condition, after, ..
@@ -110,9 +143,10 @@ impl PublishArgs {
             .existing_version(client, document, is_released_job)
             .await?
         {
-            return condition
+            condition
                 .report(client, fleet, earlier, after, output)
-                .await;
+                .await?;
+            return Ok(None);
         }
         source.check_files(client, fleet, output).await?;
         if is_released_job {
@@ -147,13 +181,15 @@ impl PublishArgs {
                 .await
             {
                 Ok(Some(earlier)) => {
-                    return condition
+                    condition
                         .report(client, fleet, earlier, after, output)
-                        .await;
+                        .await?;
+                    return Ok(None);
                 }
                 _ => return Err(error),
             },
         };
+        let change = self.change_of(client, &published).await?;
         if let Some(owner) = owner.filter(|_| condition.if_changed && published.unchanged) {
             if output == OutputFormat::Table {
                 for warning in crate::tables::findings(&published.warnings, &published.summary) {
@@ -161,16 +197,18 @@ impl PublishArgs {
                 }
             }
             let earlier = EarlierVersion::of_change(client, fleet, published, &owner).await?;
-            return condition
+            condition
                 .report(client, fleet, earlier, after, output)
-                .await;
+                .await?;
+            return Ok(change);
         }
         let report = publish::print_report(client, fleet, &published, "", after, output).await?;
         print_warning(&published, &report, &self.draft.start, confirmed, output);
         if output == OutputFormat::Table && !published.unchanged && published.rollout.is_none() {
             offer_policy(client, fleet).await;
         }
-        after.wait(client, fleet, &published, output).await
+        after.wait(client, fleet, &published, output).await?;
+        Ok(change)
     }
 
     fn prompts(&self, output: OutputFormat) -> bool {
@@ -190,7 +228,7 @@ impl PublishArgs {
             mut parameters,
             owner,
         }: Draft,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<Option<ChangeId>> {
         let TeamClient {
             client,
             fleet,
@@ -229,7 +267,10 @@ impl PublishArgs {
             .publish(source.document, &self.draft.message, &parameters)
             .await?;
         team.report(&receipt, &changes, owner.as_ref(), self.after)
-            .await
+            .await?;
+        Ok(receipt
+            .publication
+            .map(|publication| ChangeId::Team(publication.id)))
     }
 }
 

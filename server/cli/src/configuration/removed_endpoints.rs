@@ -188,6 +188,8 @@ mod tests {
             consequences: Vec::new(),
             lost_protections: Vec::new(),
             changed_protections: Vec::new(),
+            to_fleet: None,
+            warnings: Vec::new(),
             certificate_warnings: Vec::new(),
         };
         let rows = ["/kept", "/orders"].map(|path| api::EndpointTotals {

@@ -1,23 +1,22 @@
 //! Reads the configuration to publish: a single file, or a directory with the files that its configuration references.
 
+mod contents;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, bail, ensure};
 use http::Method;
-use krakend_bundle::{
-    BundleManifest, FileRef, MANIFEST_KEY, TestSpec, bundle_relative_path, for_each_file,
-    has_reference, has_secret,
-};
+use krakend_bundle::{BundleManifest, FileRef, MANIFEST_KEY, bundle_relative_path, has_secret};
 use krakend_document::ConfigFormat;
 use krakend_log::print_stderr;
 use serde_json::Value;
 
 use super::{
     check,
-    files::{list_files, locate, read_limited, read_limited_text},
+    files::{locate, read_limited, read_limited_text},
     lua_modules,
     template::{self, TemplateRenderRequest},
 };
@@ -28,7 +27,9 @@ use crate::{
     input::read_file,
     output::OutputFormat,
     response_error::ApiResponseError,
+    variables::FleetValues,
 };
+use contents::{read_specs, referenced_files};
 
 /// The names under which the main configuration file is searched in a directory, in this order.
 pub(super) const MAIN_FILE_NAMES: [&str; 5] = [
@@ -38,7 +39,6 @@ pub(super) const MAIN_FILE_NAMES: [&str; 5] = [
     "krakend.yaml",
     "krakend.toml",
 ];
-const SPECS_DIR: &str = "specs";
 
 /// Flags that control how a configuration is read.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -50,7 +50,7 @@ pub struct ConfigSourceArgs {
     /// Substitute ${NAME} and ${NAME:-default} on each node; implied by --var and by any ${secret:NAME}
     #[arg(long)]
     variables: bool,
-    /// Value of a variable for nodes that do not set it, and for a template's preview; can be repeated
+    /// Value of a variable that the fleet does not have, for nodes that do not set it; can be repeated
     #[arg(long = "var", value_name = "NAME=VALUE", value_parser = parse_variable)]
     values: Vec<(String, String)>,
     /// Sample value used only in a template's preview, for example for a secret that the template parses; every node must set its
@@ -63,7 +63,7 @@ pub struct ConfigSourceArgs {
     pub allow_warnings: bool,
 }
 
-fn parse_variable(text: &str) -> Result<(String, String), String> {
+pub fn parse_variable(text: &str) -> Result<(String, String), String> {
     let pair = text
         .split_once('=')
         .filter(|(name, _)| !name.trim().is_empty());
@@ -75,6 +75,8 @@ fn parse_variable(text: &str) -> Result<(String, String), String> {
 #[derive(Debug, Default)]
 pub struct ConfigWithFiles {
     pub document: Vec<u8>,
+    /// Whether its template was rendered here with values that decide its content.
+    pub is_rendered_with_values: bool,
     contents: BTreeMap<String, Vec<u8>>,
 }
 
@@ -109,6 +111,15 @@ impl ConfigWithFiles {
         self.store_where(client, fleet, &|_| true).await
     }
 
+    /// Uploads a template's files, by which a manager recognises its source.
+    pub async fn store_template(&self, client: &ApiClient, fleet: &str) -> anyhow::Result<()> {
+        let Ok(Some(manifest)) = BundleManifest::from_document(&self.document) else {
+            return Ok(());
+        };
+        let is_source = |sha256: &str| manifest.sources.values().any(|file| file.sha256 == sha256);
+        self.store_if_allowed(client, fleet, &is_source).await
+    }
+
     /// Uploads the files whose contents a diff shows. The manager drops them after an hour, unless a version references them.
     pub async fn store_reviewable(&self, client: &ApiClient, fleet: &str) -> anyhow::Result<()> {
         let manifest = BundleManifest::from_document(&self.document)
@@ -118,7 +129,16 @@ impl ConfigWithFiles {
         let files =
             manifest.reviewable_files(&serde_json::from_slice(&self.document).unwrap_or_default());
         let is_reviewable = |sha256: &str| files.iter().any(|it| it.1.sha256 == sha256);
-        match self.store_where(client, fleet, &is_reviewable).await {
+        self.store_if_allowed(client, fleet, &is_reviewable).await
+    }
+
+    async fn store_if_allowed(
+        &self,
+        client: &ApiClient,
+        fleet: &str,
+        is_wanted: &(dyn Fn(&str) -> bool + Sync),
+    ) -> anyhow::Result<()> {
+        match self.store_where(client, fleet, is_wanted).await {
             // A token that may only check stores nothing, and sees only which files differ.
             Err(error) if has_status(&error, http::StatusCode::FORBIDDEN) => Ok(()),
             stored => stored,
@@ -256,11 +276,13 @@ impl ConfigSourceArgs {
         let text = read_limited_text(&dir.join(main))?;
         let mut source = ConfigWithFiles::default();
         let specs = read_specs(dir, &mut source)?;
-        let mut spec_texts = source
-            .contents
-            .values()
-            .map(|it| String::from_utf8_lossy(it));
-        let has_secrets = has_secret(&text) || spec_texts.any(|it| has_secret(&it));
+        let spec_texts = source.contents.values();
+        let mut texts = Vec::from_iter(spec_texts.map(|spec| String::from_utf8_lossy(spec)));
+        texts.push(text.as_str().into());
+        let has_secrets = texts.iter().any(|text| has_secret(text));
+        let fleet_values = FleetValues::fetch(client, fleet).await?;
+        // The manager adds the values that the document refers to. It reads no specs, and selects no files.
+        let referenced = fleet_values.referenced_in(texts.iter().map(AsRef::as_ref));
         let request = TemplateRenderRequest {
             client,
             fleet,
@@ -268,8 +290,9 @@ impl ConfigSourceArgs {
             main,
             text: &text,
             values: &self.values(),
+            fleet_values: &fleet_values,
             examples: &self.examples.iter().cloned().collect(),
-            has_references: self.has_references() || has_secrets,
+            has_references: self.has_references() || has_secrets || !referenced.is_empty(),
             allows_gaps: self.allow_warnings,
         };
         let rendered = if template::may_be_template(main, &text, dir) {
@@ -287,8 +310,9 @@ impl ConfigSourceArgs {
                     ..BundleManifest::default()
                 };
                 selectable = rendered.selectable_paths;
+                source.is_rendered_with_values = rendered.is_rendered_with_values;
                 for (name, text) in rendered.sources {
-                    if manifest.variables.is_some() {
+                    if rendered.depends_on_values {
                         selectable.extend(template::possible_paths(dir, &text));
                     }
                     manifest.sources.insert(name, source.add(text.into_bytes()));
@@ -301,6 +325,10 @@ impl ConfigSourceArgs {
                 }
             }
         };
+        for (name, value) in referenced {
+            let values = draft.manifest.variables.get_or_insert_default();
+            values.entry(name).or_insert(value);
+        }
         if let Some(values) = &draft.manifest.variables {
             selectable.extend(template::selectable_paths(dir, &draft.text, values));
         }
@@ -380,84 +408,4 @@ async fn require_bundle_support(client: &ApiClient, fleet: &str) -> anyhow::Resu
         }
         response => response.map(drop),
     }
-}
-
-/// Collects the files that the document references and the directory contains. Errors in the document are left to the manager's
-/// check.
-fn referenced_files(
-    dir: &Path,
-    document: &str,
-    source: &mut ConfigWithFiles,
-    notes: &mut Vec<String>,
-) -> anyhow::Result<BTreeMap<String, FileRef>> {
-    let mut referenced = BTreeMap::new();
-    for_each_file(
-        &mut serde_json::from_str(document).unwrap_or_default(),
-        &mut |path, key| {
-            referenced.insert(path.clone(), key.to_owned());
-        },
-    );
-    let mut files = BTreeMap::new();
-    for (path, key) in referenced
-        .into_iter()
-        .filter(|(path, _)| !has_reference(path))
-    {
-        match locate(dir, &path) {
-            Some(found) => drop(files.insert(path, source.add(read_limited(&found)?))),
-            None => notes.push(format!(
-                "{path} (`{key}`) is not in {}: each node must have it",
-                dir.display()
-            )),
-        }
-    }
-    Ok(files)
-}
-
-fn read_specs(
-    dir: &Path,
-    source: &mut ConfigWithFiles,
-) -> anyhow::Result<BTreeMap<String, FileRef>> {
-    let names = if dir.join(SPECS_DIR).is_dir() {
-        list_files(dir, SPECS_DIR)?
-    } else {
-        Vec::new()
-    };
-    let mut specs = BTreeMap::new();
-    for name in names {
-        let path = dir.join(&name);
-        if !name.to_ascii_lowercase().ends_with(".json") {
-            ensure!(
-                !is_yaml_spec(&path),
-                "{}: a spec in YAML would not run: convert it to JSON",
-                path.display()
-            );
-            continue;
-        }
-        let text = read_limited_text(&path)?;
-        if is_api_description(&text) {
-            continue;
-        }
-        TestSpec::parse_strict(text.as_bytes())
-            .and_then(|spec| spec.check_header_types())
-            .map_err(|reason| anyhow!("{}: {reason}", path.display()))?;
-        specs.insert(name, source.add(text.into_bytes()));
-    }
-    Ok(specs)
-}
-
-fn is_yaml_spec(path: &Path) -> bool {
-    let extension = path.extension().unwrap_or_default().to_ascii_lowercase();
-    if extension != "yml" && extension != "yaml" {
-        return false;
-    }
-    let text = read_limited_text(path).unwrap_or_default();
-    let root = crate::data_file::parse(&text).unwrap_or_default();
-    root.get("in").is_some() && root.get("out").is_some()
-}
-
-/// Whether `text` is an OpenAPI or AsyncAPI document. Projects often keep those in a directory called `specs` too.
-fn is_api_description(text: &str) -> bool {
-    let root = serde_json::from_str::<serde_json::Value>(text).unwrap_or_default();
-    let markers = ["openapi", "swagger", "asyncapi"];
-    markers.iter().any(|key| root.get(key).is_some())
 }

@@ -16,11 +16,11 @@ use krakend_bundle::{
     FlexibleConfig, FlexibleConfigError, NodeRendering, PreviewError, TemplatePreview,
     TemplatePreviewer, TemplateRecord,
     files::{FileSource, PublishedDirectory, join, stored_name},
-    has_secret, preview_digest,
+    has_secret,
 };
 
 use super::files::list_files;
-use crate::node_lookup;
+use crate::{api_path::fleet_path, node_lookup};
 use detection::{has_commented_actions, is_certainly_template, reads_variables};
 pub use detection::{is_single_template, may_be_template};
 pub use layout::recorded_layout;
@@ -38,6 +38,10 @@ pub struct RenderedTemplate {
     /// The variable values to record in the manifest.
     pub variables: Option<BTreeMap<String, String>>,
     pub render: Option<NodeRendering>,
+    /// Whether other values can make the template refer to other files.
+    pub depends_on_values: bool,
+    /// Whether it was rendered once for all nodes, although it computes with variables.
+    pub is_rendered_with_values: bool,
     /// The files that other values of the variables may select.
     pub selectable_paths: BTreeSet<String>,
     /// Notes to print for the user who publishes.
@@ -57,15 +61,33 @@ impl TemplateRenderRequest<'_> {
             loaded => loaded?,
         };
         let mut sources = self.sources(&flexible, &files)?;
-        let has_references = self.has_references || sources.values().any(|it| has_secret(it));
+        let mut of_fleet = self
+            .fleet_values
+            .referenced_in(sources.values().map(String::as_str));
+        let has_references = self.has_references
+            || !of_fleet.is_empty()
+            || sources.values().any(|it| has_secret(it));
+        of_fleet.extend(
+            self.fleet_values
+                .select(|name| flexible.reads_variable(name)),
+        );
+        let mut notes = Vec::new();
+        let mut values = self.values.clone();
+        for (name, value) in of_fleet {
+            if values.get(&name).is_some_and(|given| *given != value) {
+                notes.push(format!(
+                    "warning: {name} belongs to the fleet, whose value replaces the given one"
+                ));
+            }
+            values.insert(name, value);
+        }
         let environment = |name: &str| std::env::var(name).ok().filter(|it| !it.is_empty());
         let previewer =
-            TemplatePreviewer::new(&flexible, &files, self.values, &environment, has_references)?
+            TemplatePreviewer::new(&flexible, &files, &values, &environment, has_references)?
                 .with_examples(self.examples);
         for (path, text) in includes::matching_files(&files, &previewer.possible_includes()) {
             sources.extend(stored_name(&path).map(|name| (name, text)));
         }
-        let mut notes = Vec::new();
         let mut preview = match self.preview(&previewer).await {
             Err(PreviewError::Render(error)) if error.is_unsupported_function() => {
                 let (preview, renderer) =
@@ -85,42 +107,25 @@ impl TemplateRenderRequest<'_> {
             sources.insert(require_stored_name(path)?, text.clone());
         }
         notes.extend(self.rendering_notes(&preview, &previewer));
-        let record = TemplateRecord {
-            layout: flexible.layout().clone(),
-            allow_warnings: self.allows_gaps,
-            unquoted_variables: previewer.unquoted_variables(),
-            rendered_sha256: serde_json::from_str(&preview.document)
-                .ok()
-                .map(|it| preview_digest(&it)),
-        };
-        let record = format!("{:#}\n", serde_json::to_value(record)?);
-        sources.insert(TemplateRecord::FILE.into(), record);
-        let render = match preview.required_on_nodes {
-            None => None,
-            Some(required) => Some(NodeRendering {
-                layout: flexible.layout().clone(),
-                required,
-                fills_references: has_references,
-                allows_gaps: self.allows_gaps,
-                preview_sha256: preview_digest(&serde_json::from_str(&preview.document)?),
-            }),
-        };
-        let variables = if render.is_some() {
-            previewer.known()
-        } else {
-            self.values
-        };
-        let without_values = render.as_ref().and_then(|_| previewer.without_values());
+        let version = previewer.to_version(&preview, &values, self.allows_gaps)?;
+        sources.insert(TemplateRecord::FILE.into(), version.record);
+        let without_values = version
+            .render
+            .as_ref()
+            .and_then(|_| previewer.without_values());
         Ok(Some(RenderedTemplate {
             selectable_paths: selectable_paths(
                 self.dir,
                 &without_values.unwrap_or_default(),
-                self.values,
+                &values,
             ),
-            variables: preview.has_references.then(|| variables.clone()),
+            is_rendered_with_values: version.render.is_none()
+                && !previewer.computed_variables().is_empty(),
+            depends_on_values: version.depends_on_values,
+            variables: version.variables,
             document: preview.document,
             sources,
-            render,
+            render: version.render,
             notes,
         }))
     }
@@ -141,11 +146,21 @@ impl TemplateRenderRequest<'_> {
         previewer: &TemplatePreviewer<'_>,
     ) -> Result<TemplatePreview, PreviewError> {
         let renders_once = previewer.knows_all_computed()
-            && (previewer.references_are_exact() || !self.nodes_can_render().await);
+            && (previewer.references_are_exact()
+                || previewer.computes_only_with(&self.fleet_values.0)
+                || self.has_teams().await
+                || !self.nodes_can_render().await);
         let once = renders_once.then(|| previewer.with_references());
         once.transpose()?
             .flatten()
             .map_or_else(|| previewer.for_nodes(), Ok)
+    }
+
+    /// Teams' endpoints cannot be added to a document that each node renders.
+    async fn has_teams(&self) -> bool {
+        let path = fleet_path(self.fleet, "/teams?limit=1");
+        let list = self.client.get::<api::TeamList>(&path).await;
+        list.is_ok_and(|list| !list.teams.is_empty())
     }
 
     /// Whether the group and all running nodes of the fleet support templates. A failed request counts as yes, because publishing

@@ -47,6 +47,9 @@ pub fn format_policy(fleet_policy: &api::FleetPolicy) -> String {
         let rule = "a lost protection, or a lost input in use, needs `--expect`";
         rows.push(("Losses", rule.into()));
     }
+    if let Some(rule) = &fleet_policy.promotion {
+        rows.push(("Sources", super::promotion::format_rule(rule)));
+    }
     if let Some(enforcement) = fleet_policy.enforcement {
         let review = if enforcement.second_person {
             "; a second person approves each version first"
@@ -188,6 +191,7 @@ mod tests {
     #[test]
     fn a_policy_is_shown_with_the_freeze_and_what_a_rollout_would_do() {
         let mut fleet_policy = api::FleetPolicy {
+            promotion: None,
             declarations: None,
             enforcement: None,
             fleet: "edge".into(),

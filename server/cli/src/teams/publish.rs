@@ -10,12 +10,9 @@ use krakend_log::print_stderr;
 use super::team_path;
 use crate::{
     api_path::percent_encode,
-    changes::{
-        self, ChangeId,
-        follow::{ChangeProgress, follow},
-    },
+    changes::{self, ChangeId, follow::AwaitedChange},
     client::{ApiClient, ApiRequest},
-    configuration::{PostPublishArgs, may_abort},
+    configuration::PostPublishArgs,
     hint::fleet_flag,
     output::{OutputFormat, write_to},
     tables,
@@ -97,36 +94,20 @@ impl TeamClient<'_> {
         {
             return Ok(());
         }
-        let Self {
-            client,
-            fleet,
-            output,
-            ..
-        } = self;
-        let id = ChangeId::Team(publication.id);
-        let mut last = follow(
-            client,
-            fleet,
-            id,
-            status_line(publication),
-            deadline,
-            output,
-        )
-        .await?;
-        if last.status.is_pending()
-            && after.aborts_on_failure()
-            && may_abort(client, &publication.author, output).await?
-        {
-            if output == OutputFormat::Table {
-                print_stderr!("the wait timed out, and {}", last.status_line());
-            }
-            last = changes::act(client, fleet, id, "/cancel").await?;
-        }
-        last.verdict(fleet, id)?;
-        if output == OutputFormat::Table {
-            output.print(&last, ChangeProgress::status_line)?;
-        }
-        Ok(())
+        let change = AwaitedChange {
+            fleet: self.fleet,
+            id: ChangeId::Team(publication.id),
+            author: &publication.author,
+            shown: status_line(publication),
+        };
+        change
+            .wait(
+                self.client,
+                deadline,
+                after.aborts_on_failure(),
+                self.output,
+            )
+            .await
     }
 
     pub async fn export(self, file: Option<&Path>) -> anyhow::Result<()> {

@@ -127,7 +127,7 @@ fn is_certainly_secret(name: &str) -> bool {
 
 /// Whether this variable's value is a secret that must not be stored in a version. `ROLES_KEY=realm.roles` and `AUTH=on`, for
 /// example, may be stored.
-pub(crate) fn is_secret_value(name: &str, value: &str) -> bool {
+pub fn is_secret_value(name: &str, value: &str) -> bool {
     let is_plain_text = value
         .chars()
         .all(|it| it.is_ascii_alphabetic() || "._-/:".contains(it));
@@ -157,6 +157,12 @@ pub struct FlexibleConfig {
 }
 
 impl FlexibleConfig {
+    /// Whether any branch of the template may read this variable.
+    pub fn reads_variable(&self, name: &str) -> bool {
+        let uses = self.variable_uses();
+        uses.has_computed_names || uses.named.contains_key(name)
+    }
+
     /// Parses `main`, the text of the layout's main file, together with the layout's templates and settings.
     ///
     /// # Errors

@@ -24,12 +24,13 @@ mod resolve;
 mod resolve_error;
 mod spec;
 mod template_record;
+mod template_version;
 #[cfg(test)]
 mod tests;
 
 pub use flexible_config::{
     FlexibleConfig, FlexibleConfigError, MissingInput, MissingInputKind, RenderedTemplate,
-    is_reserved_variable, is_secret_variable, is_trivial_value,
+    is_reserved_variable, is_secret_value, is_secret_variable, is_trivial_value,
 };
 pub use krakend_template::{RenderOptions, TemplateVariable, VariableUse};
 pub use layout::TemplateLayout;
@@ -48,4 +49,5 @@ pub use references::{
 pub use resolve::{NodeEnvironment, ResolvedDocument, VariableValue, resolve};
 pub use resolve_error::{ResolveError, RestoreReferencesError};
 pub use spec::{ActualResponse, SpecError, SpecRequest, TestSpec};
-pub use template_record::TemplateRecord;
+pub use template_record::{RenderInputs, TemplateRecord};
+pub use template_version::{StoredTemplate, StoredTemplateError, TemplateVersion};

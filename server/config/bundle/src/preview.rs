@@ -71,13 +71,13 @@ enum UnknownVariableMode {
 
 /// A template and the values that its publisher knows.
 pub struct TemplatePreviewer<'p> {
-    flexible: &'p FlexibleConfig,
+    pub(crate) flexible: &'p FlexibleConfig,
     files: &'p dyn FileSource,
     uses: VariableUses,
     known: BTreeMap<String, String>,
     /// Example values that are used only for the preview.
     examples: BTreeMap<String, String>,
-    keeps_own_references: bool,
+    pub(crate) keeps_own_references: bool,
 }
 
 impl<'p> TemplatePreviewer<'p> {

@@ -32,6 +32,18 @@ pub struct TemplateRecord {
     /// The [`crate::preview_digest`] of the rendered document. If a version's digest differs, it was edited after rendering.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rendered_sha256: Option<String>,
+    /// Set if the document was rendered once for all nodes, and other values would give another.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rendered_with: Option<RenderInputs>,
+}
+
+/// The inputs, besides its files, with which a template can be rendered again.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RenderInputs {
+    pub values: BTreeMap<String, String>,
+    /// Whether a `${NAME}` in the template's text is a reference.
+    pub fills_references: bool,
 }
 
 impl TemplateRecord {

@@ -14,7 +14,7 @@ mod rules;
 use serde::{Deserialize, Serialize};
 
 use crate::table::{FirstFormat, Record};
-use crate::{Digest, FleetName, Identity, Millis, RecordKey};
+use crate::{Digest, FleetName, Identity, Millis, RecordKey, SourceDocument};
 
 pub(crate) use gate::PolicyBinding;
 pub use gate::{Decision, Proposal, Submitter};
@@ -41,6 +41,8 @@ pub struct Change {
     pub approval: Option<Approval>,
     /// A team's content, while it is pending. The platform's is in its version.
     pub endpoints: TeamContent,
+    /// A team's source, while it is pending.
+    pub source: Option<SourceDocument>,
     pub submitted_ms: Millis,
     pub status: ChangeStatus,
     pub status_since_ms: Millis,
@@ -106,6 +108,8 @@ pub enum ChangeStatus {
 pub(crate) struct OwnerRecord {
     /// The commit of the last acknowledged publication that named one.
     pub commit: Option<String>,
+    /// That publication's source.
+    pub source_of_commit: Option<Digest>,
     /// Each author's last input, newest first.
     pub inputs: Vec<AuthorInput>,
 }
@@ -187,6 +191,7 @@ impl Change {
             submitter,
             approval: None,
             endpoints: TeamContent::default(),
+            source: None,
             submitted_ms: now,
             status: ChangeStatus::RollingOut,
             status_since_ms: now,

@@ -9,8 +9,8 @@ use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 use crate::{
-    Command, CommandError, Digest, FleetName, GatewayKind, JudgeOptions, RolloutChange,
-    RolloutOptions, RolloutReason, VersionPublication,
+    ClusterState, Command, CommandError, Digest, FleetName, GatewayKind, JudgeOptions,
+    RolloutChange, RolloutOptions, RolloutReason, SourceDocument, VersionPublication,
 };
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -93,6 +93,8 @@ pub struct ChangeRequest {
     /// Whether barred content may be tried again.
     pub is_retry: bool,
     pub repetition: Repetition,
+    /// The fleet whose serving source this is.
+    pub promoted_from: Option<FleetName>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,6 +105,10 @@ pub struct ContentDigests {
     pub input: Digest,
     /// The input without the values of its variables, so the same in every fleet.
     pub source: Option<Digest>,
+    /// Set if the source has specs.
+    pub specs: Option<Digest>,
+    /// Whether the source is a template, which other values turn into another document.
+    pub is_template: bool,
     /// The digest under which a lower feature level has recorded the same content.
     pub legacy: Option<Digest>,
 }
@@ -133,6 +139,7 @@ pub enum ChangeContent {
     Endpoints {
         content: TeamContent,
         is_served: bool,
+        source: Option<SourceDocument>,
     },
     Document(Box<ComposedVersion>),
     /// The content of an earlier attempt.
@@ -183,6 +190,24 @@ impl ChangeCommand {
         Command::Change {
             fleet: fleet.clone(),
             command: Box::new(self),
+        }
+    }
+}
+
+impl ChangeContent {
+    /// Whether the fleet serves this content already.
+    pub(crate) fn is_served(&self, state: &ClusterState, fleet: &FleetName) -> bool {
+        match self {
+            Self::Endpoints { is_served, .. } => *is_served,
+            Self::Document(version) => state.serves(fleet, version.publication.digest),
+            Self::None | Self::Retry(_) => false,
+        }
+    }
+
+    pub(crate) fn source_document(&self) -> Option<&SourceDocument> {
+        match self {
+            Self::Endpoints { source, .. } => source.as_ref(),
+            _ => None,
         }
     }
 }
@@ -241,6 +266,7 @@ impl ChangeRequest {
             accepted: Vec::new(),
             is_retry: false,
             repetition: Repetition::default(),
+            promoted_from: None,
         }
     }
 

@@ -41,7 +41,7 @@ impl Command {
                 _ => ALERTING_LEVEL,
             },
             Self::Team { .. } => crate::TEAM_LEVEL,
-            Self::Change { .. } => crate::CHANGE_LEVEL,
+            Self::Change { .. } | Self::Promotion { .. } => crate::CHANGE_LEVEL,
             Self::SetNodeConditions(_) => crate::CONDITION_LEVEL,
             Self::RecordInputs { .. } | Self::RequireDeclarations { .. } => crate::USAGE_LEVEL,
             Self::Access(_) => ACCESS_LEVEL,

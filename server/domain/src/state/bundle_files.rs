@@ -1,6 +1,6 @@
 //! Stores bundle files by digest. Each fleet stores a file once, for as long as an unpruned version references it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -77,15 +77,50 @@ impl ApplyTransaction<'_> {
         Ok(CommandOutput::Done)
     }
 
+    /// Copies the files that the target lacks, and renews the time to live of the others.
+    pub(super) fn copy_files(
+        &mut self,
+        from: &FleetName,
+        target: &FleetName,
+        digests: &[Digest],
+    ) -> Result<CommandOutput, CommandError> {
+        let mut copies = BTreeMap::new();
+        for sha256 in digests {
+            let file = self.state.file(from, sha256);
+            let file = file.ok_or(CommandError::NoSuchFile(*sha256))?;
+            copies.insert(*sha256, file.body.clone());
+        }
+        let added = copies
+            .iter()
+            .filter(|(sha256, _)| self.state.file(target, sha256).is_none());
+        self.ensure_room_for(&Vec::from_iter(added.map(|(_, body)| body)))?;
+        for (sha256, body) in copies {
+            let stored_ms = self.now;
+            let file = StoredBundleFile { body, stored_ms };
+            self.state.files.insert((target.clone(), sha256), file);
+            self.mark_changed_unique(RecordKey::File(target.clone(), sha256));
+        }
+        Ok(CommandOutput::Done)
+    }
+
     fn ensure_file_capacity(&self, body: Bytes) -> Result<Bytes, CommandError> {
+        self.ensure_room_for(&[&body])?;
+        Ok(body)
+    }
+
+    fn ensure_room_for(&self, added: &[&Bytes]) -> Result<(), CommandError> {
         let files = &self.state.files;
-        let bytes: u64 = files.values().map(|it| it.body.len() as u64).sum();
-        let (resource, limit) = match files.len() {
-            MAX_FILES.. => ("files in bundles", MAX_FILES as u64),
-            _ if bytes + body.len() as u64 > MAX_TOTAL_BYTES => {
-                ("bytes in the files of bundles", MAX_TOTAL_BYTES)
-            }
-            _ => return Ok(body),
+        let bodies = files
+            .values()
+            .map(|file| &file.body)
+            .chain(added.iter().copied());
+        let bytes: u64 = bodies.map(|body| body.len() as u64).sum();
+        let (resource, limit) = if files.len() + added.len() > MAX_FILES {
+            ("files in bundles", MAX_FILES as u64)
+        } else if bytes > MAX_TOTAL_BYTES {
+            ("bytes in the files of bundles", MAX_TOTAL_BYTES)
+        } else {
+            return Ok(());
         };
         Err(CommandError::TooMany {
             resource: resource.into(),
@@ -105,7 +140,13 @@ impl ApplyTransaction<'_> {
             referenced.extend(version.files.iter().flatten().map(|sha256| (fleet, sha256)));
         }
         for (fleet, _, change) in state.changes.iter() {
-            referenced.extend(change.endpoints.files.iter().map(|sha256| (fleet, sha256)));
+            let of_source = change.source.iter().flat_map(|source| &source.files);
+            let files = change.endpoints.files.iter().chain(of_source);
+            referenced.extend(files.map(|sha256| (fleet, sha256)));
+        }
+        for (fleet, _, source) in state.sources.iter() {
+            let files = source.document.iter().flat_map(|document| &document.files);
+            referenced.extend(files.map(|sha256| (fleet, sha256)));
         }
         let unreferenced = state.files.iter().filter(|((fleet, sha256), file)| {
             let is_within_ttl = self.now < file.stored_ms + StoredBundleFile::UNREFERENCED_TTL_MS

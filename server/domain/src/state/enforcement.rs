@@ -43,6 +43,7 @@ fn governed_fleet(command: &Command) -> Option<&FleetName> {
         Command::SetPolicy { fleet, .. }
         | Command::SetJudgeSettings { fleet, .. }
         | Command::RequireDeclarations { fleet, .. }
+        | Command::Promotion { fleet, .. }
         | Command::BeginRollout { fleet, .. }
         | Command::SteerRollout { fleet, .. }
         | Command::Change { fleet, .. }
@@ -106,6 +107,7 @@ impl ApplyTransaction<'_> {
             Command::SetPolicy { .. }
             | Command::SetJudgeSettings { .. }
             | Command::RequireDeclarations { .. }
+            | Command::Promotion { .. }
                 if !is_admin =>
             {
                 Err(PolicyViolation::PolicyChange)

@@ -55,6 +55,7 @@ impl ApplyTransaction<'_> {
         self.clear_access_list(name);
         self.remove_objectives(name);
         self.remove_teams(name);
+        self.remove_promotion_state(name);
         let version_count = self.state.versions(name).count();
         self.state.versions.remove_fleet(name);
         self.prune_files();

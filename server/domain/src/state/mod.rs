@@ -42,6 +42,7 @@ mod node_table;
 mod nodes;
 mod orders;
 mod persist;
+mod promotion;
 mod pruning;
 mod read;
 mod record_keys;
@@ -174,6 +175,9 @@ pub struct ClusterState {
     pub(crate) changes: Table<Change>,
     pub(crate) owners: Table<OwnerRecord>,
     pub(crate) change_counters: Table<ChangeCounters>,
+    pub(crate) promotion_rules: Table<crate::PromotionRule>,
+    pub(crate) fleet_variables: Table<crate::FleetVariables>,
+    pub(crate) sources: Table<crate::SourceRecord>,
     pub(crate) input_usage: OrdMap<(FleetName, crate::CountedEndpoint), Arc<crate::InputUsage>>,
     /// The fleets in which a lost protection or input needs a declaration.
     pub(crate) required_declarations: OrdMap<FleetName, ()>,
@@ -366,6 +370,7 @@ impl ApplyTransaction<'_> {
                 is_required,
                 by,
             } => self.apply_require_declarations(fleet, *is_required, by),
+            Command::Promotion { fleet, command } => self.apply_promotion_command(fleet, command),
             Command::SetNodeConditions(changes) => Ok(self.apply_set_node_conditions(changes)),
             Command::ReportDrift { node_id, drift } => {
                 self.apply_report_drift(*node_id, drift.as_ref())

@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::ClusterState;
 use crate::change::{ChangeCounters, OwnerRecord};
+use crate::promotion::{FleetVariables, PromotionRule, SourceRecord};
 use crate::record::{decode, encode};
 use crate::table::Format;
 use crate::{AuditRecord, AuditTrail, Change, ChangeId, RecordDecodeError, RecordKey, Rollout};
@@ -128,6 +129,11 @@ impl ClusterState {
                     .encode(fleet, &ChangeId::Platform(*number), level)
             }
             RecordKey::Owner(fleet, owner) => self.owners.encode(fleet, owner, level),
+            RecordKey::PromotionRule(fleet) => self.promotion_rules.encode(fleet, &(), level),
+            RecordKey::FleetVariables(fleet) => self.fleet_variables.encode(fleet, &(), level),
+            RecordKey::Source(fleet, owner, digest) => {
+                self.sources.encode(fleet, &(owner.clone(), *digest), level)
+            }
             RecordKey::ChangeCounters(fleet) => self.change_counters.encode(fleet, &(), level),
             RecordKey::Silences => (!self.silences.is_empty()).then(|| encode(&self.silences)),
             RecordKey::Destination(name) => self.destinations.get(name).map(encode),
@@ -382,6 +388,19 @@ impl ClusterState {
                 self.owners
                     .load(fleet, owner.clone(), OwnerRecord::decode(&key, value)?)
             }
+            RecordKey::PromotionRule(fleet) => {
+                self.promotion_rules
+                    .load(fleet, (), PromotionRule::decode(&key, value)?)
+            }
+            RecordKey::FleetVariables(fleet) => {
+                self.fleet_variables
+                    .load(fleet, (), FleetVariables::decode(&key, value)?)
+            }
+            RecordKey::Source(fleet, owner, digest) => self.sources.load(
+                fleet,
+                (owner.clone(), *digest),
+                SourceRecord::decode(&key, value)?,
+            ),
             RecordKey::ChangeCounters(fleet) => {
                 self.change_counters
                     .load(fleet, (), ChangeCounters::decode(&key, value)?)

@@ -176,6 +176,9 @@ impl ClusterState {
             .chain(self.version_team_keys())
             .chain(self.owners.keys())
             .chain(self.change_counters.keys())
+            .chain(self.promotion_rules.keys())
+            .chain(self.fleet_variables.keys())
+            .chain(self.sources.keys())
             .chain(
                 self.node_conditions
                     .keys()

@@ -301,6 +301,7 @@ fn summarize_rollout_command(state: &ClusterState, command: &Command) -> AuditSu
         } => {
             fleet_summary("set-declarations", fleet).with_after(describe_declarations(*is_required))
         }
+        Command::Promotion { fleet, command } => state.summarize_promotion_command(fleet, command),
         Command::SetFreeze { fleet, reason, .. } => match reason {
             Some(reason) => fleet_summary("freeze-fleet", fleet).with_after(reason),
             None => fleet_summary("unfreeze-fleet", fleet),

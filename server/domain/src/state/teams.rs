@@ -285,6 +285,7 @@ impl ApplyTransaction<'_> {
             self.state.changes.remove(fleet, &id);
         }
         self.state.owners.remove(fleet, &owner);
+        self.remove_sources(fleet, &owner);
         self.state.teams.remove(&(fleet.clone(), name.to_owned()));
         self.mark_changed(RecordKey::Team(fleet.clone(), name.into()));
         self.end_team_grants(fleet, name);

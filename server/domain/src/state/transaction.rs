@@ -36,6 +36,7 @@ pub(super) struct ApplyTransaction<'a> {
     pub(super) override_reason: Option<String>,
     /// The changes that this entry has put into service.
     pub(super) served: Vec<(FleetName, ServedChange)>,
+    pub(super) reverted_sources: Vec<super::changes::RevertedSource>,
     pub(super) legacy: LegacyOptions,
 }
 
@@ -56,6 +57,7 @@ impl<'a> ApplyTransaction<'a> {
             legacy: LegacyOptions::default(),
             override_reason: None,
             served: Vec::new(),
+            reverted_sources: Vec::new(),
         };
         tx.advance_clock(&entry.command);
         tx
@@ -91,6 +93,9 @@ impl<'a> ApplyTransaction<'a> {
         keys.extend(self.state.changes.take_changed());
         keys.extend(self.state.owners.take_changed());
         keys.extend(self.state.change_counters.take_changed());
+        keys.extend(self.state.promotion_rules.take_changed());
+        keys.extend(self.state.fleet_variables.take_changed());
+        keys.extend(self.state.sources.take_changed());
         keys.sort_unstable();
         keys.dedup();
         for key in keys {

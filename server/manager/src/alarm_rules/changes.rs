@@ -54,6 +54,40 @@ pub fn failures(state: &ClusterState, now: Millis) -> Vec<ActiveAlarm> {
     })
 }
 
+/// Tells a fleet that it serves a source which the fleet it came from has since rolled back.
+pub fn rolled_back_sources(state: &ClusterState) -> Vec<ActiveAlarm> {
+    let mut alarms = Vec::new();
+    for fleet in state.fleets().map(|fleet| &fleet.name) {
+        for source in state.serving_sources(fleet) {
+            let Some(rollback) = state.find_rollback(fleet, &source.owner, source.digest) else {
+                continue;
+            };
+            let (subject, owner_flag) = match &source.owner {
+                Owner::Platform => (IncidentSubject::Fleet, "--platform".into()),
+                Owner::Team(team) => (
+                    IncidentSubject::Team(team.clone()),
+                    format!("--team {team}"),
+                ),
+            };
+            let content = match state.commit_of(fleet, source) {
+                Some(commit) => format!("commit {commit:.12}"),
+                None => format!("change {}", source.change),
+            };
+            let description = format!(
+                "fleet {fleet} serves {content} of {}, which fleet {} has rolled back",
+                source.owner, rollback.fleet
+            );
+            let advice = format!(
+                ": promote a correction, or run `config rollback {owner_flag} --fleet {fleet}`"
+            );
+            let alarm =
+                ActiveAlarm::new(AlarmKind::SourceRolledBack, rollback.time_ms, description);
+            alarms.push(alarm.fleet(fleet).subject(subject).advice(&advice));
+        }
+    }
+    alarms
+}
+
 fn has_no_finding(rollout: &Rollout) -> bool {
     rollout.phase == RolloutPhase::Superseded
         || matches!(rollout.reason, Some(RolloutReason::Aborted { .. }))

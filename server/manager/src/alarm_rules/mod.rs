@@ -126,6 +126,7 @@ pub fn all_alarms(context: &AlarmContext, view: &StateView) -> Vec<ActiveAlarm> 
     alarms.extend(access::alarms(state, clock::group_time_ms(state)));
     alarms.extend(expiring_keys::alarms(state, clock::group_time_ms(state)));
     alarms.extend(changes::failures(state, clock::group_time_ms(state)));
+    alarms.extend(changes::rolled_back_sources(state));
     alarms.extend(not_serving_alarms(&view.state, |id| {
         context.nodes.sessions.info(id).is_some_and(|it| !it.ready)
     }));

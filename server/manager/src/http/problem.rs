@@ -154,6 +154,7 @@ impl From<CommandError> for ApiError {
             CommandError::FailedContent { .. }
             | CommandError::BarredContent(_)
             | CommandError::BarredVersion(_) => (StatusCode::CONFLICT, "failed-content"),
+            CommandError::UnprovenSource { .. } => (StatusCode::CONFLICT, "unproven-source"),
             CommandError::TeamState(_) => (StatusCode::CONFLICT, "team-state"),
             CommandError::StaleCommit { .. } => (StatusCode::CONFLICT, "stale-commit"),
             CommandError::NoSuchTeamChange(_) | CommandError::NoSuchPlatformChange(_) => {

@@ -24,15 +24,15 @@ const PROBLEM_TYPES: &[(u16, &str)] = &[
         409,
         "already-newest ambiguous-name api-key-exists catching-up clock-held clock-not-held drops-changes undeclared-loss failed-content feature-level fleet-in-use frozen \
          gossip-key-awaited gossip-key-in-use last-admin-token last-voter no-krakend no-newer-secret no-such-file no-successor \
-         node-refuses node-silent not-judged-yet not-restarted not-supported quorum-at-risk refused rejected removed-manager rollout-state \
-         secret-not-held silent-manager stale-commit stale-parent stale-resource still-there team-state token-text-gone too-many wiped-manager",
+         node-refuses node-silent not-judged-yet not-promotable not-restarted not-supported other-source quorum-at-risk refused rejected removed-manager rollout-state \
+         secret-not-held silent-manager stale-commit stale-parent stale-resource still-there team-state token-text-gone too-many unproven-source wiped-manager",
     ),
     (410, "events-gone version-pruned"),
     (413, "document-too-large too-large"),
     (415, "unsupported-media-type"),
     (
         422,
-        "bad-api-key bad-destination bad-installation bad-objective bad-policy bad-revocation bad-sign-in bad-silence bad-team idempotency-key-reused invalid-configuration license-algorithm license-claims license-disputed \
+        "bad-api-key bad-destination bad-installation bad-objective bad-policy bad-revocation bad-sign-in bad-silence bad-team bad-variable idempotency-key-reused invalid-configuration license-algorithm license-claims license-disputed \
          license-expired license-malformed license-not-yet-valid license-other-group license-signature malformed",
     ),
     (428, "precondition-required"),

@@ -53,6 +53,8 @@ impl<'k> ResourceAddress<'k> {
             Key::Policy(fleet)              => ("policy",           Some(fleet), None,       &[Fleets, Nodes]),
             Key::Judge(fleet)               => ("judge",            Some(fleet), None,       &[Fleets]),
             Key::Declarations(fleet)        => ("declarations",     Some(fleet), None,       &[Fleets]),
+            Key::PromotionRule(fleet)       => ("promotion rule",   Some(fleet), None,       &[Fleets]),
+            Key::Variables(fleet)           => ("variables",        Some(fleet), None,       &[Fleets]),
             Key::Enforcement(fleet)         => ("enforcement",      Some(fleet), None,       &[Fleets]),
             Key::Freeze(fleet)              => ("freeze",           Some(fleet), None,       &[Fleets]),
             Key::Check(fleet, name)         => ("check",            Some(fleet), Some(name), &[Fleets]),

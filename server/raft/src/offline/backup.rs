@@ -178,7 +178,11 @@ fn kind_label(key: &RecordKey) -> &'static str {
         RecordKey::TeamChange(..)
         | RecordKey::PlatformChange(..)
         | RecordKey::Owner(..)
+        | RecordKey::Source(..)
         | RecordKey::ChangeCounters(_) => "changes",
+        RecordKey::PromotionRule(_) | RecordKey::FleetVariables(_) => {
+            "promotion rules and variables"
+        }
         RecordKey::Audit(_)
         | RecordKey::AuditAnchor
         | RecordKey::TrailRecord(..)

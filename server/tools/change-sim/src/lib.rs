@@ -7,6 +7,7 @@ mod group;
 mod model;
 mod observation;
 mod planted;
+mod promotion;
 pub mod recording;
 mod requests;
 mod sequence;

@@ -3,7 +3,9 @@
 use krakend_domain::{
     ChangeCommand, ChangeContent, ChangeKind, ChangeRequest, ClusterState, Command, Digest,
 };
+use krakend_publishing::document::digest_of;
 
+use crate::content::{Content, Slot};
 use crate::fleet::fleet;
 use crate::step::Actor;
 
@@ -14,6 +16,7 @@ pub enum PlantedFault {
     EveryPublicationIsARetry,
     ApproverIsMistaken,
     UndoRestoresTheWholeVersion,
+    AllSourcesLookAlike,
 }
 
 impl PlantedFault {
@@ -30,6 +33,9 @@ impl PlantedFault {
             ChangeCommand::Submit { request, content } => match self {
                 Self::PipelinesCountAsPeople => request.options.attended = true,
                 Self::AllInputsLookAlike => request.digests.input = Digest::default(),
+                Self::AllSourcesLookAlike => {
+                    request.digests.source = digest_of(&Content(0).document(Slot::Platform)).ok()
+                }
                 Self::EveryPublicationIsARetry => request.is_retry = true,
                 Self::UndoRestoresTheWholeVersion => use_whole_version(state, request, content),
                 Self::ApproverIsMistaken => {}

@@ -53,6 +53,14 @@ fn the_model_finds_each_planted_fault() {
             PlantedFault::UndoRestoresTheWholeVersion,
             Promise::UndoIsExact,
         ),
+        (
+            PlantedFault::AllSourcesLookAlike,
+            Promise::OnlyProvenSourcesPass,
+        ),
+        (
+            PlantedFault::AllSourcesLookAlike,
+            Promise::ProvenSourcesPass,
+        ),
     ] {
         let is_found = (0..500).any(|seed| {
             let result = Sequence::generate(seed, Levels::Newest, Some(fault)).run();

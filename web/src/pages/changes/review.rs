@@ -56,6 +56,10 @@ fn buttons(store: AppStore, review: ChangeReview, is_rejecting: RwSignal<bool>) 
         return cancel_button(store, &review.change, "danger").into_any();
     }
     let needs = Requirement::for_owner(Permission::Review, review.change.team.as_deref());
+    let blocked = review
+        .approval_refusal
+        .as_deref()
+        .map(|refusal| format!("{}.", format::capitalize(refusal)));
     let approve = move || {
         let ChangeReview { change, diff, .. } = &review;
         let mut consequences = vec![(
@@ -80,7 +84,7 @@ fn buttons(store: AppStore, review: ChangeReview, is_rejecting: RwSignal<bool>) 
     };
     view! {
         <ActionButton store label="Reject" needs={needs.clone()} class="danger" testid="reject-change" run=move || is_rejecting.set(true) />
-        <ActionButton store label="Approve" needs class="primary" testid="approve-change" run=approve />
+        <ActionButton store label="Approve" needs blocked=Signal::stored(blocked) class="primary" testid="approve-change" run=approve />
     }
     .into_any()
 }
@@ -133,6 +137,10 @@ fn facts(store: AppStore, change: &Change) -> AnyView {
                 .commit
                 .clone()
                 .map(|commit| view! { <code>{commit}</code> }.into_any()),
+        ),
+        (
+            "Promoted from",
+            change.promoted_from.as_deref().and_then(text),
         ),
         ("Message", text(&change.message)),
         ("Expects", text(&change.expected.join(", "))),

@@ -4,25 +4,26 @@ use super::VersionsPageState;
 use crate::data::api::{self, RequestError};
 use crate::data::browser;
 use crate::data::store::{AppStore, RemoteData};
-use crate::pure::{draft_review, route};
+use crate::pure::{draft_review, requirement::Requirement, route};
 use crate::ui::cell;
-use krakend_api::{Version, VersionList, VersionSummary};
+use krakend_api::{Permission, Version, VersionList, VersionSummary};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 
 /// Fetches a version's document as it was published. One that is a single line, or redacted for a viewer, is pretty-printed.
-pub async fn fetch(fleet: &str, number: u64) -> Result<String, RequestError> {
+pub async fn fetch(store: AppStore, fleet: &str, number: u64) -> Result<String, RequestError> {
     let path = format!("/v1/fleets/{}/versions/{number}", route::encode(fleet));
-    match api::get_text(&format!("{path}/document?consistency=stale")).await {
-        Ok(text) if text.trim().contains('\n') => Ok(text),
-        Ok(text) => Ok(pretty_print(&text)),
-        Err(failure) if failure.is_forbidden() => {
-            let version: Version = api::get(&format!("{path}?consistency=stale")).await?;
-            serde_json::to_string_pretty(&version.document)
-                .map_err(|_| RequestError::InvalidResponse)
-        }
-        Err(failure) => Err(failure),
+    let needs = Requirement::from(Permission::Inspect).in_fleet(Some(fleet));
+    if untrack(|| store.missing_permission_reason(&needs)).is_some() {
+        let version: Version = api::get(&format!("{path}?consistency=stale")).await?;
+        return serde_json::to_string_pretty(&version.document)
+            .map_err(|_| RequestError::InvalidResponse);
     }
+    let text = api::get_text(&format!("{path}/document?consistency=stale")).await?;
+    if text.trim().contains('\n') {
+        return Ok(text);
+    }
+    Ok(pretty_print(&text))
 }
 
 /// The version that a new draft starts from.
@@ -33,7 +34,10 @@ pub struct DraftSource {
 }
 
 /// Returns `None` if the fleet has no version. The store's newest version would lag right after a publication.
-pub async fn fetch_draft_source(fleet: &str) -> Result<Option<DraftSource>, RequestError> {
+pub async fn fetch_draft_source(
+    store: AppStore,
+    fleet: &str,
+) -> Result<Option<DraftSource>, RequestError> {
     let path = format!(
         "/v1/fleets/{}/versions?consistency=stale&limit=1",
         route::encode(fleet)
@@ -44,7 +48,7 @@ pub async fn fetch_draft_source(fleet: &str) -> Result<Option<DraftSource>, Requ
     };
     let serving = list.serving_version.unwrap_or(newest.number);
     let number = draft_review::current_version(serving, newest.number, newest.rollout_phase);
-    let text = fetch(fleet, number).await?;
+    let text = fetch(store, fleet, number).await?;
     Ok(Some(DraftSource {
         number,
         text,
@@ -70,7 +74,7 @@ pub fn ExportButton(store: AppStore, page: VersionsPageState) -> impl IntoView {
     let export = move |_| {
         let (fleet, number) = (store.fleet_name.get_untracked(), number());
         spawn_local(async move {
-            match fetch(&fleet, number).await {
+            match fetch(store, &fleet, number).await {
                 Ok(text) => browser::download(
                     &format!("{fleet}-v{number}.json"),
                     "application/json",
@@ -98,7 +102,7 @@ pub fn DocumentView(store: AppStore, page: VersionsPageState) -> impl IntoView {
             .filter(|_| loaded.get_value() != requested)
         {
             spawn_local(async move {
-                match fetch(&fleet, number).await {
+                match fetch(store, &fleet, number).await {
                     Ok(value) => {
                         text.set(RemoteData::loaded(value));
                         loaded.update_value(|loaded| *loaded = requested);

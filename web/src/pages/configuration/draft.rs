@@ -220,7 +220,7 @@ impl EditorDraft {
         self.start_new(store);
         let fleet = self.fleet.get_value();
         spawn_local(async move {
-            match document::fetch_draft_source(&fleet).await {
+            match document::fetch_draft_source(store, &fleet).await {
                 // A draft has arrived from another tab during the request.
                 _ if self.saved(store).is_some() => {}
                 Ok(None) => self.finish_loading(FIRST_DRAFT.to_owned()),

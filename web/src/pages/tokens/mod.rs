@@ -2,6 +2,8 @@
 
 mod create;
 mod join;
+mod people;
+mod restore;
 
 use crate::data::api;
 use crate::data::resource;
@@ -15,20 +17,26 @@ use crate::ui::command::CopyableCommand;
 use crate::ui::layout::PageHeader;
 use crate::ui::mark::MarkIcon;
 use gloo_net::http::Method;
-use krakend_api::{Permission, Role, ScopedGrant, Token, TokenList};
+use krakend_api::{Permission, ScopedGrant, Token, TokenList};
 use leptos::prelude::*;
 use std::sync::Arc;
 
 /// An access token gets a warning icon when it has less than this time left.
 const EXPIRY_WARNING_MS: i64 = 7 * 86_400_000;
 
-fn role_description(role: Role) -> &'static str {
-    match role {
-        Role::Viewer => "read everything except secrets",
-        Role::Operator => "publish, roll back, drain and remove nodes",
-        Role::Admin => "manage everything: managers, licence, tokens, keys",
-    }
-}
+const RIGHTS: [(&str, &str); 8] = [
+    ("Viewer", "read everything except secrets"),
+    (
+        "Operator",
+        "also publish, roll back, drain and remove nodes",
+    ),
+    ("Admin", "also manage managers, licence, tokens and keys"),
+    ("check", "check and compare a draft"),
+    ("publish", "also publish and roll back, within the policy"),
+    ("member", "also respond to a team\u{2019}s incidents"),
+    ("review", "approve and reject changes"),
+    ("audit", "read the audit trail"),
+];
 
 /// The page that lists, creates and revokes tokens.
 #[component]
@@ -52,26 +60,36 @@ pub fn TokensPage(store: AppStore) -> impl IntoView {
             })
         })
     });
-    let actions = view! { <ActionButton store label="Create token" needs={Requirement::everywhere(Permission::Administer)} class="primary" testid="create-token" run=move || creating.set(true) /> }.into_any();
+    let actions = view! { <people::SignOutButton store /> <ActionButton store label="Create token" needs={Requirement::everywhere(Permission::Administer)} class="primary" testid="create-token" run=move || creating.set(true) /> }.into_any();
     view! {
         <PageHeader store title="Tokens" context=count actions />
         <div class="page-text cell"><p class="text">"Tokens are stored as hashes and shown only once. Revoking a token ends its sessions immediately. Every change made with it is in the " <a href="/events?tab=audit">"audit trail"</a> "."</p></div>
         <div class="row row-tokens">
             <div class="stack">
+                <restore::RestoreReviewSection store />
+                <people::RuleCombinationOffer store />
                 <section class="flush" aria-label="Tokens">{cell::remote(list, move |l: &TokenList| table(store, l))}</section>
                 {signed_in}
                 <join::JoinTokens store />
             </div>
             <section class="cell" aria-labelledby="roles-title">
-                <h2 id="roles-title">"Roles"</h2>
+                <h2 id="roles-title">"Roles and grants"</h2>
                 <ul class="rows states-list">
-                    {[Role::Viewer, Role::Operator, Role::Admin].map(|r| view! { <li><b>{format::role(r)}</b> <span>{role_description(r)}</span></li> }).into_iter().collect_view()}
+                    {RIGHTS.map(|(name, text)| view! { <li><b>{name}</b> <span>{text}</span></li> }).into_iter().collect_view()}
                 </ul>
-                <p class="note">"Each role includes the ones above it. Give every machine its own token with an expiry date."</p>
+                <p class="note">"Rights add up, each in its own fleets or team. Give every machine its own token with an expiry date."</p>
                 <CopyableCommand text="krakendctl token create ci --grant publish --fleets default --ttl 90d" />
             </section>
         </div>
         <create::CreateTokenDialog store open=creating />
+    }
+}
+
+/// Empty unless the user may read the resource, so that no refusal enters the audit trail.
+fn admin_url(store: AppStore, path: &str) -> String {
+    match store.missing_permission_reason(&Requirement::everywhere(Permission::Administer)) {
+        Some(_) => String::new(),
+        None => format!("{path}?consistency=stale"),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use crate::client::ApiClient;
+use crate::{client::ApiClient, variables::FleetValues};
 
 /// A template that is to be published.
 pub struct TemplateRenderRequest<'r> {
@@ -13,6 +13,7 @@ pub struct TemplateRenderRequest<'r> {
     pub text: &'r str,
     /// The variable values given with `--var`.
     pub values: &'r BTreeMap<String, String>,
+    pub fleet_values: &'r FleetValues,
     /// The preview-only values given with `--example`.
     pub examples: &'r BTreeMap<String, String>,
     /// Whether nodes substitute `${NAME}` in the template's text. If false, it is literal text, unless the template refers to a

@@ -1,6 +1,7 @@
 //! Decides whether a change may happen, and how.
 
 mod policy;
+mod promotion;
 mod repeats;
 
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use super::{
     Rules, UndoTarget,
 };
 use crate::{
-    ClusterState, CommandError, FleetName, NodeState, Rollout, RolloutPhase, VersionStatus,
+    ClusterState, CommandError, FleetName, Millis, NodeState, Rollout, RolloutPhase, VersionStatus,
 };
 
 pub(crate) use policy::PolicyBinding;
@@ -40,6 +41,7 @@ pub struct Proposal<'a> {
     pub(crate) is_served: bool,
     /// Set once the change has been acknowledged.
     stored: Option<&'a Change>,
+    now: Millis,
 }
 
 impl<'a> Proposal<'a> {
@@ -56,13 +58,16 @@ impl<'a> Proposal<'a> {
             request,
             submitter,
             rules: Rules::of(&request.kind),
-            is_served: match content {
-                ChangeContent::Endpoints { is_served, .. } => *is_served,
-                ChangeContent::Document(version) => state.serves(fleet, version.publication.digest),
-                ChangeContent::None | ChangeContent::Retry(_) => false,
-            },
+            is_served: content.is_served(state, fleet),
             stored: None,
+            now: state.meta.time_ms,
         }
+    }
+
+    /// Decides for a moment after the state's last entry, as a prediction must.
+    #[must_use]
+    pub fn at(self, now: Millis) -> Self {
+        Self { now, ..self }
     }
 
     pub(crate) fn of_stored(
@@ -92,6 +97,7 @@ impl<'a> Proposal<'a> {
         if let Some(decision) = self.way_back()? {
             return Ok(decision);
         }
+        self.ensure_proven()?;
         let blocker = self.blocker();
         if is_new {
             self.ensure_not_barred()?;

@@ -43,7 +43,9 @@ impl<'a> Proposal<'a> {
                 || (request.options.attended
                     && !pending.request.options.attended
                     && state.freeze(fleet).is_some()));
+        let pending_source = pending.request.digests.source;
         let is_unchanged = request.kind == pending.request.kind
+            && (pending_source.is_none() || pending_source == request.digests.source)
             && request.digests.repeats(&pending.request.digests)
             && !(self.is_served || is_hastened || self.adds_options(pending))
             && pending.moved.gained.is_empty()

@@ -30,6 +30,7 @@ fn submit_command(request: ChangeRequest) -> Command {
     let content = ChangeContent::Endpoints {
         content: TeamContent::default(),
         is_served: false,
+        source: None,
     };
     let request = Box::new(request);
     ChangeCommand::Submit { request, content }.in_fleet(&fleet())

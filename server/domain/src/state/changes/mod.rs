@@ -2,6 +2,7 @@
 
 mod review;
 mod settle;
+mod sources;
 mod start;
 mod submit;
 mod summary;
@@ -13,6 +14,8 @@ use crate::{
     Change, ChangeCommand, ChangeId, ChangeRequest, ChangeStatus, CommandError, CommandOutput,
     EventKind, FleetName, Owner, Rollout, RolloutPhase, RolloutReason, Submitter, TeamContent,
 };
+
+pub(super) use sources::RevertedSource;
 
 /// An owner retains this many ended changes, and as many barred ones, besides the one that serves.
 const MAX_ENDED_CHANGES: usize = 20;
@@ -64,7 +67,9 @@ impl ApplyTransaction<'_> {
     fn set_change_status(&mut self, fleet: &FleetName, mut change: Change, status: ChangeStatus) {
         let has_waited = change.status.is_waiting() || status.is_waiting();
         if !status.is_pending() {
+            self.note_source(fleet, &change, &status);
             change.endpoints = TeamContent::default();
+            change.source = None;
             self.end_parked_rollout(fleet, &change, &status);
         } else if status.is_waiting() && !change.rules().is_batched {
             change.rollout = Some(self.park_rollout(fleet, &change));

@@ -3,10 +3,33 @@
 use crate::state::{ApplyTransaction, ClusterState};
 use crate::{
     Approval, Change, ChangeContent, ChangeId, ChangeStatus, CommandError, EventKind, FleetName,
-    JudgeOptions, PolicyViolation, Proposal, Repetition, Rollout, RolloutOptions,
+    JudgeOptions, PolicyViolation, Proposal, Repetition, Rollout, RolloutOptions, Submitter,
 };
 
+fn is_own_approval(change: &Change, approver: &Submitter) -> bool {
+    approver.override_reason.is_none()
+        && approver
+            .identity
+            .as_ref()
+            .is_some_and(|identity| change.is_authored_by(identity))
+}
+
 impl ClusterState {
+    /// Only an operator approves their own change, and not under an enforced policy.
+    pub fn ensure_may_approve(
+        &self,
+        fleet: &FleetName,
+        change: &Change,
+        approver: &Submitter,
+    ) -> Result<(), CommandError> {
+        match self.binding(fleet, approver) {
+            Some(binding) if is_own_approval(change, approver) => {
+                Err(binding.error(fleet, PolicyViolation::OwnApproval))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// The change that a retry of this rollout would roll out again: one that has ended without
     /// serving, and that no later one has replaced.
     pub(crate) fn retryable_change<'s>(&'s self, rollout: &'s Rollout) -> Option<&'s Change> {
@@ -52,19 +75,10 @@ impl ApplyTransaction<'_> {
     ) -> Result<(), CommandError> {
         let mut change = self.change_in_review(fleet, id, "approve")?;
         let approver = self.submitter(fleet);
-        let is_by_author = approver.override_reason.is_none()
-            && approver
-                .identity
-                .as_ref()
-                .is_some_and(|identity| change.is_authored_by(identity));
-        if let Some(binding) = self.state.binding(fleet, &approver)
-            && is_by_author
-        {
-            return Err(binding.error(fleet, PolicyViolation::OwnApproval));
-        }
+        self.state.ensure_may_approve(fleet, &change, &approver)?;
         change.approval = Some(Approval {
             by: by.into(),
-            is_by_author,
+            is_by_author: is_own_approval(&change, &approver),
         });
         if let Some(parked) = self.parked_rollout(fleet, &change) {
             let text = format!("{by} approved the content of {}", parked.subject());

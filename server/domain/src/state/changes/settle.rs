@@ -43,11 +43,13 @@ impl ApplyTransaction<'_> {
             if self.state.has_change_level() {
                 self.follow_rollouts(&fleet);
                 self.follow_serving_parts(&fleet);
+                self.follow_sources(&fleet);
                 self.interrupt_outdated_rollout(&fleet);
             } else {
                 self.settle_team_publications(&fleet);
             }
         }
+        self.mark_reverted_sources();
     }
 
     /// The changes that are rolling out in this rollout.

@@ -13,8 +13,13 @@ const MAX_AUTHORS: usize = 100;
 
 impl ClusterState {
     /// Whether a request that changes nothing must be written all the same, because a later job
-    /// depends on its commit or its input.
-    pub fn needs_record_of(&self, fleet: &FleetName, request: &ChangeRequest) -> bool {
+    /// depends on its commit, its input or its source.
+    pub fn needs_record_of(
+        &self,
+        fleet: &FleetName,
+        request: &ChangeRequest,
+        content: &ChangeContent,
+    ) -> bool {
         let owner = request.kind.owner();
         let has_other_commit = request
             .commit
@@ -26,9 +31,11 @@ impl ClusterState {
             Some(input) => is_job && input.options != Some(request.options_digest()),
             None => is_job,
         };
+        let has_other_source =
+            content.is_served(self, fleet) && self.renames_serving_source(fleet, request);
         self.has_change_level()
             && matches!(request.kind, ChangeKind::Publish(_))
-            && (has_other_commit || has_other_input)
+            && (has_other_commit || has_other_input || has_other_source)
     }
 }
 
@@ -42,16 +49,18 @@ impl ApplyTransaction<'_> {
         let submitter = self.submitter(fleet);
         let proposal = Proposal::new(self.state, fleet, request, &submitter, content);
         let decision = proposal.decide()?;
+        let is_served = proposal.is_served;
         if let Decision::Unchanged(receipt) = decision {
-            if self.state.needs_record_of(fleet, request) {
+            if self.state.needs_record_of(fleet, request, content) {
                 self.record_input(fleet, request, receipt);
+                self.rename_serving_source(fleet, request, content);
             }
             return Ok(receipt);
         }
-        let is_served = proposal.is_served;
         let predecessors = Vec::from_iter(proposal.predecessors().into_iter().cloned());
         let authors = proposal.authors();
         self.ensure_content(fleet, request, content, &decision)?;
+        self.rename_serving_source(fleet, request, content);
         if decision == Decision::Withdraw {
             let owner = request.kind.owner();
             let withdrawn = self
@@ -71,6 +80,7 @@ impl ApplyTransaction<'_> {
         let id = self.next_change_id(fleet, request.kind.owner());
         let mut change = Change {
             authors,
+            source: content.source_document().cloned(),
             ..Change::new(id, request.clone(), submitter, self.now)
         };
         for earlier in &predecessors {
@@ -249,6 +259,7 @@ impl ApplyTransaction<'_> {
             stored.map_or_else(OwnerRecord::default, |record| OwnerRecord::clone(record));
         if let Some(commit) = &request.commit {
             record.commit = Some(commit.id.clone());
+            record.source_of_commit = request.digests.source;
         }
         record.add_input(AuthorInput {
             author: request.author.clone(),

@@ -100,6 +100,12 @@ impl AuditSummary {
                 .iter()
                 .map(|commit| format!("commit {:.12}", commit.id)),
         );
+        parts.extend(
+            request
+                .promoted_from
+                .iter()
+                .map(|origin| format!("from fleet {origin}")),
+        );
         self.after = Some(parts.join("; ") + &urgent_suffix(&request.options));
     }
 }

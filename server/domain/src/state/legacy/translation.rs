@@ -94,6 +94,7 @@ impl ApplyTransaction<'_> {
                 let content = ChangeContent::Endpoints {
                     content: submission.content.clone(),
                     is_served: false,
+                    source: None,
                 };
                 let receipt = self.submit_change(fleet, &request, &content)?;
                 receipt.change.map_or(0, ChangeId::number)

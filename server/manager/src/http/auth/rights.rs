@@ -123,6 +123,42 @@ impl ApiCaller {
             .any(|grant| grant_has(grant, Permission::Inspect) && grant.acts_for(Some(team)))
     }
 
+    /// The caller before any narrowing, to check a second fleet that a request names.
+    pub fn with_all_grants(&self) -> Self {
+        Self {
+            grants: self.token_grants.clone(),
+            ..self.clone()
+        }
+    }
+
+    /// Whether the token may read an owner's content in this fleet, with its secrets.
+    pub fn may_read_source(&self, fleet: &FleetName, team: Option<&str>) -> bool {
+        let caller = self.with_all_grants();
+        match team {
+            Some(team) => caller.may_inspect_team(fleet, team),
+            None => caller.may_read_as(Permission::Inspect, Some(fleet.as_str())),
+        }
+    }
+
+    pub fn require_source_access(
+        &self,
+        fleet: &FleetName,
+        team: Option<&str>,
+    ) -> Result<(), ApiError> {
+        if self.may_read_source(fleet, team) {
+            return Ok(());
+        }
+        let needed = match team {
+            Some(team) => format!("a grant to publish for team {team} there, or the role operator"),
+            None => "the role operator there; without it, publish the same files".into(),
+        };
+        let detail = format!(
+            "the token {} may not read this source in fleet {fleet}: that needs {needed}",
+            self.name
+        );
+        Err(ApiError::new(StatusCode::FORBIDDEN, "forbidden", detail))
+    }
+
     /// Whether every grant is bound to fleets.
     pub fn is_bound_to_fleets(&self) -> bool {
         self.grants.iter().all(|grant| !grant.fleets.is_empty())

@@ -1,5 +1,7 @@
 //! Handlers that diff a version against another version or a document, and export a version's document.
 
+mod comparison;
+
 use std::sync::Arc;
 
 use axum::{
@@ -10,34 +12,27 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
-use krakend_bundle::FileRef;
 use krakend_domain::{ClusterState, FleetName, VersionRecord, WatchTopic};
-use krakend_teams::TeamEndpoints;
 use serde::Deserialize;
-use serde_json::Value;
 use utoipa::{IntoParams, ToSchema};
 
-use super::configuration::{self, HttpPublishContext, check_document_size};
+use super::configuration::{HttpPublishContext, check_document_size};
 use crate::{
-    clock,
-    diff::{self, NormalizedDocument},
     document::raw_document,
     http::{
         ApiContext,
         auth::{caller::ApiCaller, guard::RevealsSecrets, permission::Permission},
         middleware::{conditional, deadline::request_deadline},
         openapi::common,
-        path::{FleetItemPath, FleetPath},
+        path::{FleetItemPath, FleetPath, parse_fleet_name},
         problem::ApiError,
         read::{ReadOptions, freshness_headers, json_response, linearizable, read_state},
         server::workers::run_blocking,
     },
-    publishing::{
-        FleetComposer, TeamDraft, certificates::certificate_warnings, require_fleet,
-        validate_document,
-    },
-    settings::ManagerConfig,
+    publishing::{FleetComposer, TeamDraft, require_fleet, validate_document, variables},
 };
+
+pub use comparison::DiffRequest;
 
 /// Query parameters that select the versions to compare. Version 0 is the empty document before the first version.
 #[derive(Debug, Deserialize, IntoParams)]
@@ -51,7 +46,9 @@ pub struct DiffQuery {
     #[serde(default)]
     #[param(inline)]
     secrets: SecretVisibility,
-    #[param(ignore)]
+    /// The fleet that has the new version. Both versions then default to the serving ones
+    to_fleet: Option<String>,
+    /// Compare only this team's endpoints
     team: Option<String>,
 }
 
@@ -94,24 +91,32 @@ pub async fn between(
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let view = read_state(&api, &read, &[WatchTopic::Versions]).await?;
-    let newest = newest_version_number(&view.state, &fleet)?;
-    let to = query.to.unwrap_or(newest);
-    let from = query
-        .from
-        .unwrap_or_else(|| view.state.replaced_version(&fleet, to.min(newest)));
-    let request = DiffRequest {
-        settings: api.settings.clone(),
-        state: view.state.clone(),
-        shows_client_names: caller.may_see_clients(&fleet),
-        fleet,
-        from,
-        to: Some(to),
-        hides_secrets: !query.shows_secrets_to(&caller),
-        shows_files: caller.may(Permission::Inspect),
-        context: None,
-    };
-    let diff = run_blocking(move || request.compare(&request.load(to)?)).await??;
-    Ok((query.audit_marker(&caller), json_response(&view, diff)).into_response())
+    let state = &view.state;
+    let newest = newest_version_number(state, &fleet)?;
+    let mut request =
+        DiffRequest::for_review(&api, &caller, &FleetComposer::new(state, &fleet), 0, None);
+    request.hides_secrets = !query.shows_secrets_to(&caller);
+    if let Some(name) = &query.to_fleet {
+        let other = parse_fleet_name(name)?;
+        caller.with_all_grants().require_visible(Some(&other))?;
+        require_fleet(state, &other)?;
+        if !caller.may_read_source(&other, None) {
+            request.hides_secrets = true;
+            request.shows_files = false;
+        }
+        request.from = query.from.unwrap_or(state.serving_version(&fleet));
+        request.to = query.to.or(Some(state.serving_version(&other)));
+        request.to_fleet = Some(other);
+    } else {
+        let to = query.to.unwrap_or(newest);
+        request.from = query
+            .from
+            .unwrap_or_else(|| state.replaced_version(&fleet, to.min(newest)));
+        request.to = Some(to);
+    }
+    let audit_marker = (!request.hides_secrets).then_some(Extension(RevealsSecrets));
+    let diff = run_blocking(move || request.compare_versions(query.team.as_deref())).await??;
+    Ok((audit_marker, json_response(&view, diff)).into_response())
 }
 
 /// Preview the changes that publishing a document would make
@@ -139,7 +144,7 @@ pub async fn diff_document(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    if query.to.is_some() {
+    if query.to.is_some() || query.to_fleet.is_some() {
         return Err(ApiError::bad_request(
             "bad-query",
             "`to` is the document in the body here: leave it out",
@@ -151,6 +156,7 @@ pub async fn diff_document(
     let view = linearizable(&api, request_deadline(&headers)?).await?;
     require_fleet(&view.state, &fleet)?;
     let composer = FleetComposer::new(&view.state, &fleet);
+    let body = variables::fill_in(view.state.fleet_variables(&fleet), &body).body;
     let mut team_part = None;
     if let Some(team) = query.team.clone() {
         let draft = TeamDraft::read(&context, &composer, &team, &body).await?;
@@ -162,23 +168,11 @@ pub async fn diff_document(
     let from = query
         .from
         .unwrap_or_else(|| view.state.serving_version(&fleet));
-    let request = DiffRequest {
-        settings: api.settings.clone(),
-        state: view.state.clone(),
-        shows_client_names: caller.may_see_clients(&fleet),
-        fleet,
-        from,
-        to: None,
-        hides_secrets: !query.shows_secrets_to(&caller),
-        shows_files: caller.may(Permission::Inspect),
-        context: None,
-    };
+    let mut request = DiffRequest::for_review(&api, &caller, &composer, from, None);
+    request.hides_secrets = !query.shows_secrets_to(&caller);
     let compare = move || match team_part {
         Some((team, endpoints)) => request.compare_team(&team, endpoints),
-        None if composer.state.has_teams(&composer.fleet) => {
-            request.compare(&composer.with_teams(&body, from)?.document)
-        }
-        None => request.compare(&body),
+        None => request.compare_platform(&body),
     };
     let diff = run_blocking(compare).await??;
     Ok((
@@ -187,166 +181,6 @@ pub async fn diff_document(
         Json(diff),
     )
         .into_response())
-}
-
-/// Two documents to compare, and how much of them the caller may see.
-pub struct DiffRequest {
-    settings: Arc<ManagerConfig>,
-    state: ClusterState,
-    fleet: FleetName,
-    from: u64,
-    /// `None` for a document that is not published.
-    to: Option<u64>,
-    hides_secrets: bool,
-    shows_files: bool,
-    shows_client_names: bool,
-    /// The lines around each change in the unified diff, or `None` for all.
-    pub context: Option<usize>,
-}
-
-impl DiffRequest {
-    /// A review never shows secrets.
-    pub fn for_review(
-        api: &ApiContext,
-        caller: &ApiCaller,
-        composer: &FleetComposer,
-        from: u64,
-        to: Option<u64>,
-    ) -> Self {
-        Self {
-            settings: api.settings.clone(),
-            state: composer.state.clone(),
-            fleet: composer.fleet.clone(),
-            from,
-            to,
-            hides_secrets: true,
-            shows_client_names: caller.may_see_clients(&composer.fleet),
-            shows_files: caller.may(Permission::Inspect),
-            context: None,
-        }
-    }
-
-    /// Compares a team's endpoints with those that it has in the old version. The platform's are on both
-    /// sides, to show what a route takes from them.
-    pub fn compare_team(
-        &self,
-        team: &str,
-        endpoints: TeamEndpoints,
-    ) -> Result<api::ConfigurationDiff, ApiError> {
-        let old = FleetComposer::new(&self.state, &self.fleet).split_version(self.from)?;
-        let old_endpoints = old.team(team).cloned().unwrap_or_default();
-        let old_text = old.with_platform(team, old_endpoints).into_document();
-        self.compare_texts(
-            &old_text,
-            &old.with_platform(team, endpoints).into_document(),
-        )
-    }
-
-    pub fn compare(&self, new_text: &[u8]) -> Result<api::ConfigurationDiff, ApiError> {
-        self.compare_texts(&self.load(self.from)?, new_text)
-    }
-
-    pub fn load(&self, number: u64) -> Result<Vec<u8>, ApiError> {
-        if number == 0 {
-            return Ok(b"{}".into());
-        }
-        let text = raw_document(version(&self.state, &self.fleet, number)?)?;
-        // It may have been published under a higher memory limit.
-        configuration::check_document_memory(&self.settings, &text)?;
-        Ok(text)
-    }
-
-    /// Computes the diff. This is slow for large documents. They are parsed twice, so that only one pair is in memory at a time.
-    fn compare_texts(
-        &self,
-        old_text: &[u8],
-        new_text: &[u8],
-    ) -> Result<api::ConfigurationDiff, ApiError> {
-        let certificate_warnings =
-            certificate_warnings(&self.state, &self.fleet, new_text, clock::now_ms());
-        let old = NormalizedDocument::with_defaults(parse(old_text)?);
-        let new = NormalizedDocument::with_defaults(parse(new_text)?);
-        let declarable = diff::declarable(&old, &new);
-        let protections = diff::protection_changes(&old, &new);
-        let consequences = self.consequences(&old, &new);
-        drop((old, new));
-
-        let mut old = parse(old_text)?;
-        let mut new = parse(new_text)?;
-        let files = diff::file_diffs(&old, &new, self.hides_secrets, &|file| self.file_text(file));
-        if self.hides_secrets {
-            diff::redact_secrets(&mut old, &mut new);
-        }
-        let mut difference = diff::structural(&old, &new);
-        diff::list_lines(&mut difference.changes, &files);
-        let new_name = self.to.map_or("the document".into(), |it| format!("v{it}"));
-        Ok(api::ConfigurationDiff {
-            fleet: self.fleet.to_string(),
-            from: self.from,
-            to: self.to.unwrap_or(0),
-            endpoints_added: difference.endpoints_added,
-            endpoints_changed: difference.endpoints_changed,
-            endpoints_removed: difference.endpoints_removed,
-            changes: difference.changes,
-            unified: diff::unified(
-                &old,
-                &new,
-                &format!("v{}", self.from),
-                &new_name,
-                self.context,
-            ),
-            files,
-            lost_protections: protections.lost,
-            changed_protections: protections.changed,
-            certificate_warnings,
-            consequences,
-            declarable: if self.from == 0 {
-                Vec::new()
-            } else {
-                declarable
-            },
-        })
-    }
-
-    fn consequences(
-        &self,
-        old: &NormalizedDocument,
-        new: &NormalizedDocument,
-    ) -> Vec<api::Consequence> {
-        if self.from == 0 {
-            return Vec::new();
-        }
-        let usage = diff::FleetUsage {
-            state: &self.state,
-            fleet: &self.fleet,
-            now: clock::now_ms(),
-            shows_client_names: self.shows_client_names,
-        };
-        let found = diff::consequences(old, new, usage).into_iter();
-        let found = found.map(|consequence| api::Consequence {
-            kind: consequence.kind.name().into(),
-            description: consequence.description,
-            expect: consequence.declaration.as_ref().map(ToString::to_string),
-        });
-        found.collect()
-    }
-
-    fn file_text(&self, file: &FileRef) -> Option<String> {
-        let stored = self.state.file(&self.fleet, &file.sha256.parse().ok()?);
-        let stored = stored.filter(|_| self.shows_files)?;
-        let bytes = zstd::bulk::decompress(&stored.body, file.bytes as usize).ok()?;
-        let text = String::from_utf8(bytes).ok()?;
-        Some(if self.hides_secrets {
-            krakend_redact::without_secrets(&text)
-        } else {
-            text
-        })
-    }
-}
-
-fn parse(text: &[u8]) -> Result<Value, ApiError> {
-    serde_json::from_slice(text)
-        .map_err(|error| ApiError::bad_request("malformed", error.to_string()))
 }
 
 fn newest_version_number(state: &ClusterState, fleet: &FleetName) -> Result<u64, ApiError> {

@@ -31,6 +31,7 @@ pub mod nodes;
 pub mod notifications;
 pub mod objectives;
 pub mod operations;
+pub mod promotion;
 pub mod requests;
 pub mod restart;
 pub mod restore;

@@ -27,7 +27,7 @@ use crate::{
         problem::ApiError, read::linearizable, server::workers::run_blocking, write,
     },
     nodes::{Trial, run_trial},
-    publishing::{FleetComposer, TeamDraft, require_fleet, validate_document},
+    publishing::{FleetComposer, TeamDraft, require_fleet, validate_document, variables},
 };
 
 /// The request travels in one message of a node's session.
@@ -153,6 +153,7 @@ async fn compose(
     team: Option<&str>,
     draft: Bytes,
 ) -> Result<Bytes, ApiError> {
+    let draft = variables::fill_in(composer.state.fleet_variables(&composer.fleet), &draft).body;
     if let Some(team) = team {
         let draft = TeamDraft::read(context, &composer, team, &draft).await?;
         draft.validate(context, &composer).await?;

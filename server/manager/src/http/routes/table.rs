@@ -9,8 +9,8 @@ use crate::http::{
         audit, audit_feed, budget, bundles, changes, clock, configuration, cookie, difference,
         discovery, embedded_features, events, feature_level, fleets, format, group, incidents,
         installation, join_tokens, keyring, licensing, managers, measurements, nodes,
-        notifications, objectives, operations, requests, restart, restore, rollout, secret,
-        sign_in, silences, snapshot,
+        notifications, objectives, operations, promotion, requests, restart, restore, rollout,
+        secret, sign_in, silences, snapshot,
         staged::{self, checks, declarations, enforcement, judge, policy},
         statistics, teams, timeline, tokens, trial,
     },
@@ -88,6 +88,16 @@ operations! {
         post "/v1/fleets/{fleet}/changes/{change}/cancel" => changes::cancel, Publish in Fleet, ForTeams;
         get "/v1/fleets/{fleet}/owner" => changes::owner, Read in Fleet;
         post "/v1/fleets/{fleet}/platform/rollback" => changes::rollback::undo_platform, Publish in Fleet;
+    }
+    "Promotion" {
+        get "/v1/sources" => promotion::overview::show, Read in Filtered;
+        post "/v1/fleets/{fleet}/promotions" => promotion::promote, Publish in Fleet, LargeBody, ForTeams;
+        post "/v1/fleets/{fleet}/promotion-preview" => promotion::preview, Publish in Fleet, LargeBody, ForTeams;
+        get "/v1/fleets/{fleet}/variables" => promotion::variables::show, Read in Fleet;
+        put "/v1/fleets/{fleet}/variables" => promotion::variables::set, Operate in Fleet;
+        get "/v1/fleets/{fleet}/policy/promotion" => promotion::rule::show, Read in Fleet;
+        put "/v1/fleets/{fleet}/policy/promotion" => promotion::rule::set, Operate in Fleet;
+        delete "/v1/fleets/{fleet}/policy/promotion" => promotion::rule::remove, Operate in Fleet;
     }
     "Teams" {
         get "/v1/fleets/{fleet}/teams" => teams::list, Read in Fleet;

@@ -35,6 +35,10 @@ pub enum Promise {
     /// A change alters only its owner's endpoints, and never takes effect in part.
     OwnersStayApart,
     NumbersAreUsedOnce,
+    /// A fleet with a promotion rule admits nothing that was not judged, is too young, or was rolled back.
+    OnlyProvenSourcesPass,
+    /// It admits a judged source in time, whatever others publish or pruning removes.
+    ProvenSourcesPass,
     NothingPanics,
 }
 
@@ -137,7 +141,7 @@ pub struct Entry {
     pub slot: Slot,
     pub intent: Intent,
     actor: Actor,
-    flag: Flag,
+    pub flag: Flag,
     /// Whose content it is, which may be an earlier submitter's.
     author: Actor,
     /// The only author that the released level records.

@@ -14,6 +14,7 @@ use crate::fleet::{SimulatedFleet, active_nodes, fleet};
 use crate::group::{Caller, Replica};
 use crate::model::{Event, Intent, Model, Promise, Violation, require};
 use crate::observation::{Status, observe, rollout_of};
+use crate::promotion::{PromotionModel, add_production};
 use crate::recording::{LogItem, hash};
 use crate::step::{Actor, Enforcement, Flag, Policy, Publication, Step, Verdict};
 use crate::{PlantedFault, requests};
@@ -27,7 +28,8 @@ type Taken = Result<(), Violation>;
 pub struct Runner {
     simulated: SimulatedFleet,
     model: Model,
-    backup: Option<(Replica, Model)>,
+    promotion: PromotionModel,
+    backup: Option<(Replica, Model, PromotionModel)>,
     epoch: u64,
     /// Unlike the model, users remember these across a restore.
     used_ids: BTreeSet<ChangeId>,
@@ -65,6 +67,9 @@ impl Runner {
         self.simulated.group.bootstrap(level);
         self.model.is_released = level < FEATURE_LEVEL;
         self.set_team(Slot::Orders, true);
+        if !self.model.is_released {
+            add_production(&mut self.simulated.group);
+        }
     }
 
     pub fn level(&self) -> u32 {
@@ -146,6 +151,10 @@ impl Runner {
         {
             println!("    {event:?}\n    {now:?}");
         }
+        let has_traffic = !self.simulated.is_quiet;
+        let time = self.simulated.group.now;
+        self.promotion
+            .observe(&self.model, event, &now, has_traffic, time);
         self.model.check(event, now)
     }
 
@@ -169,6 +178,9 @@ impl Runner {
                 "the leader never comes to rest".into()
             })?;
             self.model.check_at_rest()?;
+            if !self.model.is_released {
+                self.promotion.check(&self.simulated.group)?;
+            }
             if passed >= minutes {
                 return Ok(());
             }
@@ -370,7 +382,10 @@ impl Runner {
                     self.model.set_billing_team(exists);
                 }
             }
-            Step::SetNodes(count) => self.simulated.set_nodes(count),
+            Step::SetNodes(count) => {
+                self.promotion.disturb(&self.model);
+                self.simulated.set_nodes(count);
+            }
             Step::SetTraffic(has_traffic) => self.simulated.is_quiet = !has_traffic,
             Step::Prune => {
                 self.model.prune();
@@ -381,7 +396,11 @@ impl Runner {
             }
             Step::Backup => {
                 group.record(|_| LogItem::Backup);
-                self.backup = Some((group.replica.clone(), self.model.clone()));
+                self.backup = Some((
+                    group.replica.clone(),
+                    self.model.clone(),
+                    self.promotion.clone(),
+                ));
             }
             Step::RestoreBackup => self.restore_backup(),
             Step::RaiseLevel => {
@@ -392,6 +411,7 @@ impl Runner {
                     level: FEATURE_LEVEL,
                     by,
                 });
+                add_production(group);
             }
             _ => {}
         }
@@ -413,13 +433,14 @@ impl Runner {
     }
 
     fn restore_backup(&mut self) {
-        let Some((replica, model)) = self.backup.clone() else {
+        let Some((replica, model, promotion)) = self.backup.clone() else {
             return;
         };
         let group = &mut self.simulated.group;
         group.record(|_| LogItem::RestoreBackup);
         group.replica = replica;
         self.model = model;
+        self.promotion = promotion;
         self.epoch += 1;
         group.now += MINUTE_MS;
         self.simulated.leading_since_ms = group.now;

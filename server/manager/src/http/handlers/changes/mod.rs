@@ -40,9 +40,9 @@ use crate::{
     propose::CommittedWrite,
     publishing::{AdmissionError, PublishError, queue_command, require_fleet},
 };
-use view::QueueView;
 
 pub use request::{ChangeQuery, RequestQueries};
+pub use view::{QueueView, to_api_verification};
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
@@ -130,7 +130,7 @@ pub async fn list(
     Ok(json_response(&view, body))
 }
 
-fn find_change(
+pub fn find_change(
     state: &ClusterState,
     fleet: &FleetName,
     id: ChangeId,
@@ -323,7 +323,7 @@ async fn decide<Body: serde::Serialize>(
 }
 
 /// If the read after a write fails, the error must not suggest that nothing was written.
-async fn state_after(
+pub async fn state_after(
     api: &ApiContext,
     headers: &HeaderMap,
     write: Option<&CommittedWrite>,
@@ -344,7 +344,7 @@ async fn state_after(
     })
 }
 
-fn created(write: Option<CommittedWrite>, body: impl serde::Serialize) -> Response {
+pub fn created(write: Option<CommittedWrite>, body: impl serde::Serialize) -> Response {
     let response = (StatusCode::CREATED, Json(body)).into_response();
     match write {
         Some(write) => write.with_headers(response),

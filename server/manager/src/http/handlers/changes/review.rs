@@ -83,6 +83,8 @@ pub async fn show(
         }
         removed.sort_by_key(|entry| std::cmp::Reverse(entry.requests));
     }
+    let approver = view.state.submitter(&fleet, Some(caller.id), None);
+    let approval = view.state.ensure_may_approve(&fleet, change, &approver);
     let change = find_change(&view.state, &fleet, id)?;
     Ok(json_response(
         &view,
@@ -90,6 +92,7 @@ pub async fn show(
             change,
             diff,
             removed,
+            approval_refusal: approval.err().map(|refusal| refusal.to_string()),
         },
     ))
 }

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use krakend_api::{self as api, ChangeAction, PublicationStatus};
-use krakend_domain::{Change, ChangeId, ChangeKind, ChangeStatus, ClusterState, FleetName};
+use krakend_domain::{
+    Change, ChangeId, ChangeKind, ChangeStatus, ClusterState, FleetName, Verification,
+};
 
 use crate::clock::rfc3339;
 
@@ -45,6 +47,8 @@ impl<'a> QueueView<'a> {
             author: request.author.clone(),
             commit: request.commit.as_ref().map(|commit| commit.id.clone()),
             source_digest: request.digests.source.map(|digest| digest.to_string()),
+            promoted_from: request.promoted_from.as_ref().map(ToString::to_string),
+            serving: self.serving_verification(change),
             expected,
             urgent: request.options.urgent.clone(),
             is_overridden: change.submitter.override_reason.is_some(),
@@ -59,6 +63,22 @@ impl<'a> QueueView<'a> {
             position: self.positions.get(&change.id).copied(),
             waits_for: blocker.map(|blocker| blocker.to_string()),
         }
+    }
+
+    fn serving_verification(&self, change: &Change) -> Option<api::Verification> {
+        if !self.state.serves_content_of(self.fleet, change) {
+            return None;
+        }
+        let source = self.state.serving_source(self.fleet, change.owner());
+        let verification = source.map(|source| source.verification);
+        Some(to_api_verification(verification.unwrap_or_default()))
+    }
+}
+
+pub fn to_api_verification(verification: Verification) -> api::Verification {
+    api::Verification {
+        judged: verification.is_judged,
+        passed_specs: verification.has_passed_specs,
     }
 }
 

@@ -48,7 +48,7 @@ pub enum CheckOutput {
     WithSummary(api::Checked),
 }
 
-fn to_api_prediction(prediction: &Prediction) -> api::Prediction {
+pub fn to_api_prediction(prediction: &Prediction) -> api::Prediction {
     let (outcome, message) = match &prediction.decision {
         _ if prediction.lacks_declarations => (
             "refused",

@@ -50,7 +50,7 @@ use precondition::parse_precondition;
 pub use precondition::parse_if_match;
 
 pub use context::HttpPublishContext;
-pub use findings::to_api_report;
+pub use findings::{to_api_prediction, to_api_report};
 pub use response::publication_response;
 
 /// Largest request body that is read. The largest accepted document, `max_document_bytes`, is somewhat smaller.

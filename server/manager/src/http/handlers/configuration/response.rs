@@ -93,7 +93,8 @@ impl From<PublishError<Self>> for ApiError {
                     AdmissionError::ComposedTooLarge(_) | AdmissionError::TeamTooLarge(_) => {
                         (StatusCode::PAYLOAD_TOO_LARGE, "document-too-large")
                     }
-                    AdmissionError::EditedPreview => {
+                    AdmissionError::EditedPreview
+                    | AdmissionError::RenderedWithOtherValue { .. } => {
                         (StatusCode::UNPROCESSABLE_ENTITY, "invalid-configuration")
                     }
                 };

@@ -13,6 +13,7 @@ use serde_json::Value;
 use crate::{
     http::{
         handlers::{
+            promotion,
             sign_in::{providers::to_api_provider, settings},
             staged::{
                 declarations::stored_rule, enforcement::to_api_enforcement, judge,
@@ -137,6 +138,8 @@ fn fleet_definition(state: &ClusterState, fleet: &FleetName) -> api::FleetDefini
             .map(|(name, team)| (name.clone(), to_api_grant(team)))
             .collect(),
         declarations: Some(stored_rule(state, fleet)).filter(|rule| rule.required),
+        promotion: promotion::rule::stored_rule(state, fleet),
+        variables: Some(state.fleet_variables(fleet).clone()).filter(|values| !values.is_empty()),
         judge: has_settings.then(|| judge::to_api_settings(&config.settings)),
         checks: checks
             .map(|(name, stored)| (name.clone(), check(stored)))

@@ -22,7 +22,7 @@ use crate::{
     external_check,
     http::{
         handlers::{
-            objectives,
+            objectives, promotion,
             sign_in::{check_name, combination, providers, rules, settings},
             staged::{enforcement, judge, options::parse_policy},
             teams,
@@ -119,6 +119,8 @@ fn place(resource: &ResourceKey) -> Vec<&str> {
         ResourceKey::Policy(fleet) => vec!["fleets", fleet.as_str(), "policy"],
         ResourceKey::Judge(fleet) => vec!["fleets", fleet.as_str(), "judge"],
         ResourceKey::Declarations(fleet) => vec!["fleets", fleet.as_str(), "declarations"],
+        ResourceKey::PromotionRule(fleet) => vec!["fleets", fleet.as_str(), "promotion"],
+        ResourceKey::Variables(fleet) => vec!["fleets", fleet.as_str(), "variables"],
         ResourceKey::Check(fleet, name) => vec!["fleets", fleet.as_str(), "checks", name],
         ResourceKey::Objective(fleet, name) => vec!["fleets", fleet.as_str(), "objectives", name],
         ResourceKey::Enforcement(fleet) => vec!["fleets", fleet.as_str(), "enforcement"],
@@ -161,6 +163,14 @@ impl Planner<'_> {
             let fleet =
                 parse_fleet_name(name).map_err(|error| invalid("fleets", error.0.detail))?;
             self.set_fleet(&fleet, definition)?;
+        }
+        for (name, definition) in &desired.fleets {
+            if let Some(rule) = &definition.promotion {
+                let fleet = parse_fleet_name(name)?;
+                let command = promotion::rule::parse(rule)
+                    .map(|rule| promotion::rule::set_command(&fleet, Some(rule), self.by));
+                self.add(ResourceKey::PromotionRule(fleet), command.map_err(detail))?;
+            }
         }
         for (name, request) in &desired.destinations {
             let command = self.destination_command(name, request.clone());
@@ -230,6 +240,13 @@ impl Planner<'_> {
         if let Some(rule) = definition.declarations {
             let command = declarations::set_command(fleet, rule, by);
             self.add(ResourceKey::Declarations(fleet.clone()), Ok(command))?;
+        }
+        if let Some(values) = &definition.variables {
+            let command = promotion::variables::set_command(fleet, values.clone(), by);
+            self.add(
+                ResourceKey::Variables(fleet.clone()),
+                command.map_err(detail),
+            )?;
         }
         for (name, request) in &definition.checks {
             let command = check_command(fleet, name, request.clone(), by);

@@ -1,12 +1,15 @@
 //! Finds the resources that an installation's document lacks.
 
 use krakend_api as api;
-use krakend_domain::{Command, FleetName, JudgeSettings, NotificationCommand, ResourceKey};
+use krakend_domain::{
+    Command, FleetName, FleetVariables, JudgeSettings, NotificationCommand, PromotionCommand,
+    ResourceKey,
+};
 
 use crate::http::{handlers::staged::declarations, path::parse_fleet_name};
 use crate::http::{
     handlers::{
-        objectives,
+        objectives, promotion,
         sign_in::{providers, rules, settings},
         staged::enforcement,
         teams,
@@ -115,6 +118,20 @@ fn removals_in_fleet(
     if current.declarations.is_some() && desired.declarations.is_none() {
         let command = declarations::set_command(fleet, api::DeclarationRule::default(), by);
         removals.push((ResourceKey::Declarations(fleet.clone()), command));
+    }
+    if current.promotion.is_some() && desired.promotion.is_none() {
+        let command = promotion::rule::set_command(fleet, None, by);
+        removals.push((ResourceKey::PromotionRule(fleet.clone()), command));
+    }
+    if current.variables.is_some() && desired.variables.is_none() {
+        let command = PromotionCommand::SetVariables {
+            variables: FleetVariables::default(),
+            by: by.into(),
+        };
+        removals.push((
+            ResourceKey::Variables(fleet.clone()),
+            command.in_fleet(fleet),
+        ));
     }
     for name in current.teams.keys() {
         if !desired.teams.contains_key(name) {

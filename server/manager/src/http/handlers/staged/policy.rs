@@ -41,6 +41,7 @@ fn fleet_policy(state: &ClusterState, fleet: &FleetName) -> api::FleetPolicy {
         enforcement: state.enforcement(fleet).map(to_api_enforcement),
         declarations: (state.meta().feature_level >= USAGE_LEVEL)
             .then(|| stored_rule(state, fleet)),
+        promotion: crate::http::handlers::promotion::rule::stored_rule(state, fleet),
         freeze: state.freeze(fleet).map(rollout_view::freeze),
         preview: plan.map(|plan| api::RolloutPreview {
             rules: options::to_api_rules(&plan.rules),

@@ -1,0 +1,125 @@
+//! Handlers for a fleet's variables.
+
+use std::collections::BTreeMap;
+
+use axum::{body::Bytes, http::StatusCode, response::Response};
+use krakend_api as api;
+use krakend_bundle::{is_reserved_variable, is_secret_value, is_valid_name};
+use krakend_domain::{Command, FleetName, FleetVariables, PromotionCommand, ResourceKey};
+use krakend_redact::without_secrets;
+
+use crate::http::{
+    body::parse_json_object,
+    openapi::common,
+    path::FleetPath,
+    problem::ApiError,
+    resource::{ResourceRead, WriteRequest},
+};
+
+const MAX_VARIABLES: usize = 1_000;
+const MAX_NAME_BYTES: usize = 128;
+/// For all names and values together, which share a log entry.
+const MAX_TOTAL_BYTES: usize = 128 << 10;
+
+fn invalid(detail: String) -> ApiError {
+    ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "bad-variable", detail)
+}
+
+pub fn parse(variables: BTreeMap<String, String>) -> Result<FleetVariables, ApiError> {
+    let bytes: usize = variables
+        .iter()
+        .map(|(name, value)| name.len() + value.len())
+        .sum();
+    if variables.len() > MAX_VARIABLES || bytes > MAX_TOTAL_BYTES {
+        return Err(invalid(format!(
+            "{} variables have {bytes} bytes; the limits are {MAX_VARIABLES} and {MAX_TOTAL_BYTES}: put long values into a template's settings",
+            variables.len()
+        )));
+    }
+    for (name, value) in &variables {
+        if !is_valid_name(name) || name.len() > MAX_NAME_BYTES || is_reserved_variable(name) {
+            return Err(invalid(format!(
+                "{name:.140?} cannot name a variable: use up to {MAX_NAME_BYTES} letters, digits, `_`, `-` and `.`, beginning with a letter or `_`, and neither KRAKEND_NODE_ nor KRAKEND_CM_"
+            )));
+        }
+        if is_secret_value(name, value) || without_secrets(value) != *value {
+            return Err(invalid(format!(
+                "{name} looks like a secret, and every viewer can read a fleet's variables: write ${{secret:{name}}}, and set it on the nodes"
+            )));
+        }
+    }
+    Ok(FleetVariables(variables))
+}
+
+pub fn set_command(
+    fleet: &FleetName,
+    variables: BTreeMap<String, String>,
+    by: &str,
+) -> Result<Command, ApiError> {
+    let command = PromotionCommand::SetVariables {
+        variables: parse(variables)?,
+        by: by.into(),
+    };
+    Ok(command.in_fleet(fleet))
+}
+
+/// Get a fleet's variables
+#[utoipa::path(
+    get,
+    path = "/v1/fleets/{fleet}/variables",
+    operation_id = "get_variables",
+    params(common::Fleet, common::Read),
+    responses((status = 200, body = api::FleetVariables)),
+)]
+pub async fn show(FleetPath(fleet): FleetPath, read: ResourceRead) -> Result<Response, ApiError> {
+    read.show(ResourceKey::Variables(fleet.clone()), |state| {
+        let variables = state.fleet_variables(&fleet).clone();
+        Some(api::FleetVariables { variables })
+    })
+    .await
+}
+
+/// Replace a fleet's variables
+///
+/// Nothing that serves changes: each owner gets the values with its next publication or promotion. Under an enforced policy only an
+/// admin can change them. Needs feature level 14.
+#[utoipa::path(
+    put,
+    path = "/v1/fleets/{fleet}/variables",
+    operation_id = "set_variables",
+    params(common::Fleet, common::Update),
+    request_body(content = api::FleetVariables),
+    responses((status = 204, description = "The variables are stored")),
+)]
+pub async fn set(
+    FleetPath(fleet): FleetPath,
+    write: WriteRequest,
+    body: Bytes,
+) -> Result<Response, ApiError> {
+    let api::FleetVariables { variables } =
+        parse_json_object(&body, "{\"variables\": {name: text}}")?;
+    let command = set_command(&fleet, variables, &write.caller.name)?;
+    let written = write
+        .set(ResourceKey::Variables(fleet), &body, command)
+        .await?;
+    Ok(written.no_content())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secrets_and_names_that_no_reference_can_have_are_rejected() {
+        let is_accepted =
+            |name: &str, value: &str| parse([(name.into(), value.into())].into()).is_ok();
+        assert!(is_accepted("ORDERS_HOST", "http://orders.eu:8080"));
+        assert!(is_accepted("JWK_URL", "https://login.example.com/keys"));
+        assert!(is_accepted("DEBUG", ""));
+        assert!(!is_accepted("DB_PASSWORD", "hunter22"));
+        assert!(!is_accepted("REDIS", "redis://app:hunter22@redis"));
+        assert!(!is_accepted("A B", "1"));
+        assert!(!is_accepted("KRAKEND_NODE_SEED", "1"));
+        assert!(!is_accepted("LONG", &"a".repeat(MAX_TOTAL_BYTES)));
+    }
+}

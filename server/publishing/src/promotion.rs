@@ -1,0 +1,325 @@
+//! Turns the source that one fleet serves into a draft for another, with that fleet's values.
+
+mod serving_source;
+mod values;
+
+use std::collections::BTreeMap;
+
+use krakend_bundle::{
+    BundleManifest, FileRef, PreviewError, RenderInputs, StoredTemplate, TemplateRecord,
+};
+use krakend_document::{endpoint_key, route};
+use krakend_domain::{ChangeRequest, ClusterState, CommandError, Commit, Digest, FleetName, Owner};
+use krakend_gateway::{ConfigReport, Finding, FindingSeverity};
+
+use crate::admission::list_names;
+use crate::{ComposeError, Draft, FleetComposer};
+use serving_source::ServingSource;
+
+pub struct Promotion {
+    pub from: FleetName,
+    pub fleet: FleetName,
+    /// A commit in it is the one that the caller expects `from` to serve.
+    pub request: ChangeRequest,
+    /// The source that the caller expects `from` to serve.
+    pub expected_source: Option<Digest>,
+    /// Values for variables that the target fleet does not have.
+    pub values: BTreeMap<String, String>,
+}
+
+pub struct PromotedDraft {
+    pub draft: Draft,
+    /// The files of the origin that the target needs too.
+    pub copied_files: Vec<Digest>,
+    /// The record of a template that was rendered again, which the target must store.
+    pub new_file: Option<Vec<u8>>,
+    pub warnings: ConfigReport,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum PromotionError {
+    #[error("a source is promoted to another fleet than its own")]
+    SameFleet,
+    #[error(
+        "fleet {fleet} has no record of the source that it serves for {owner}: publish it there, without `--if-changed`"
+    )]
+    UnknownSource { fleet: FleetName, owner: Owner },
+    #[error(
+        "fleet {fleet} has rolled commit {commit:.12} back, so nothing was promoted: correct it"
+    )]
+    RolledBack { fleet: FleetName, commit: String },
+    #[error(
+        "commit {commit:.12} has not served in fleet {fleet}, so nothing was promoted: publish it there, and wait for the outcome"
+    )]
+    NotServed { fleet: FleetName, commit: String },
+    #[error(
+        "fleet {fleet} serves {serving} instead of commit {commit:.12}, so nothing was promoted"
+    )]
+    OtherCommit {
+        fleet: FleetName,
+        commit: String,
+        serving: String,
+    },
+    #[error("fleet {0} serves another source by now, so nothing was promoted")]
+    OtherSource(FleetName),
+    #[error(
+        "{names}: set in fleet {from}, but not in {fleet}. Run `fleets variables --fleet {fleet} NAME=VALUE`, or pass `--var NAME=VALUE`"
+    )]
+    MissingValues {
+        from: FleetName,
+        fleet: FleetName,
+        names: String,
+    },
+    #[error(
+        "{endpoints}: a team's in fleet {from}, but the platform's in {fleet}, which would lose them. Give the team its prefixes in both fleets"
+    )]
+    OtherOwners {
+        from: FleetName,
+        fleet: FleetName,
+        endpoints: String,
+    },
+    #[error(
+        "the template cannot be rendered for fleet {fleet}: {reason}. Publish it there from its directory"
+    )]
+    Template { fleet: FleetName, reason: String },
+    #[error(transparent)]
+    Compose(#[from] ComposeError),
+    #[error(transparent)]
+    Rejected(#[from] CommandError),
+}
+
+/// A document for the target, before its manifest is attached.
+struct TargetDocument {
+    text: String,
+    manifest: BundleManifest,
+    record: Option<String>,
+}
+
+impl Promotion {
+    /// This parses documents and renders templates, so it belongs on the blocking pool.
+    pub fn to_draft(&self, state: &ClusterState) -> Result<PromotedDraft, PromotionError> {
+        let owner = self.request.kind.owner();
+        if self.from == self.fleet {
+            return Err(PromotionError::SameFleet);
+        }
+        state.ensure_owner(&self.from, owner)?;
+        state.ensure_owner(&self.fleet, owner)?;
+        self.ensure_commit_serves(state)?;
+        let serving = state.serving_source(&self.from, owner);
+        if self.expected_source.is_some()
+            && self.expected_source != serving.map(|source| source.digest)
+        {
+            return Err(PromotionError::OtherSource(self.from.clone()));
+        }
+        let origin = FleetComposer::new(state, &self.from);
+        let target = FleetComposer::new(state, &self.fleet);
+        let source = ServingSource::load(&origin, owner)?;
+        // A fleet's first promotion replaces nothing.
+        let replaced = ServingSource::load(&target, owner).ok();
+        self.ensure_same_owners(&target)?;
+        self.ensure_same_settings(&source, replaced.as_ref())?;
+        let template = source
+            .template(&origin)
+            .map_err(|reason| self.template_error(reason))?;
+        let mut warnings = Vec::from_iter(self.unknown_source_warning(state));
+        let values = self.target_values(
+            state,
+            &source,
+            template.as_ref(),
+            replaced.as_ref(),
+            &mut warnings,
+        );
+        self.ensure_values(&source, template.as_ref(), &values)?;
+        let document = match &template {
+            Some(template) => self.render(state, &source, template, values)?,
+            None => TargetDocument {
+                text: format!("{:#}\n", source.document),
+                manifest: BundleManifest {
+                    variables: source.manifest.variables.as_ref().map(|_| values),
+                    ..source.manifest.clone()
+                },
+                record: None,
+            },
+        };
+        Ok(PromotedDraft {
+            draft: Draft {
+                fleet: self.fleet.clone(),
+                body: document.manifest.attach(&document.text).into(),
+                request: self.to_request(state),
+                parent: state
+                    .newest_version(&self.fleet)
+                    .map(|newest| newest.digest),
+                base: None,
+                allow_warnings: source.record.is_some_and(|record| record.allow_warnings),
+            },
+            copied_files: source.files,
+            new_file: document.record.map(String::into_bytes),
+            warnings: ConfigReport::from_findings(warnings),
+        })
+    }
+
+    fn to_request(&self, state: &ClusterState) -> ChangeRequest {
+        let mut request = self.request.clone();
+        request.promoted_from = Some(self.from.clone());
+        request.commit = None;
+        if let Some(source) = state.serving_source(&self.from, request.kind.owner()) {
+            request.digests.source = Some(source.digest);
+            request.digests.is_template = source.is_template;
+            request.commit = state.commit_of(&self.from, source).map(|id| Commit {
+                id: id.into(),
+                after: None,
+            });
+        }
+        if request.message.is_empty() {
+            let change = state.serving_change(&self.from, request.kind.owner());
+            request.message =
+                change.map_or_else(String::new, |change| change.request.message.clone());
+        }
+        request
+    }
+
+    fn ensure_commit_serves(&self, state: &ClusterState) -> Result<(), PromotionError> {
+        let Some(Commit { id, .. }) = &self.request.commit else {
+            return Ok(());
+        };
+        let owner = self.request.kind.owner();
+        let serving = state.serving_source(&self.from, owner);
+        let digest = state.source_of_commit(&self.from, owner, id);
+        let source = digest.and_then(|digest| state.source(&self.from, owner, digest));
+        let fleet = self.from.clone();
+        let commit = id.clone();
+        match source {
+            Some(source) if source.is_serving() => Ok(()),
+            Some(source) if source.rolled_back_ms.is_some() => {
+                Err(PromotionError::RolledBack { fleet, commit })
+            }
+            Some(_) => {
+                let serving = match serving.and_then(|serving| state.commit_of(&fleet, serving)) {
+                    Some(serving) => format!("commit {serving:.12}"),
+                    None => "a later change".into(),
+                };
+                Err(PromotionError::OtherCommit {
+                    fleet,
+                    commit,
+                    serving,
+                })
+            }
+            None => Err(PromotionError::NotServed { fleet, commit }),
+        }
+    }
+
+    /// The origin's platform lacks what belongs to a team there.
+    fn ensure_same_owners(&self, target: &FleetComposer) -> Result<(), PromotionError> {
+        let Ok(serving) = target.serving() else {
+            return Ok(());
+        };
+        if *self.request.kind.owner() != Owner::Platform {
+            return Ok(());
+        }
+        let lost = serving.platform_endpoints().iter().filter(|endpoint| {
+            let (path, _) = endpoint_key(endpoint);
+            target.state.team_of_path(&self.from, &path).is_some()
+        });
+        let routes = Vec::from_iter(lost.map(route));
+        if routes.is_empty() {
+            return Ok(());
+        }
+        Err(PromotionError::OtherOwners {
+            from: self.from.clone(),
+            fleet: self.fleet.clone(),
+            endpoints: list_names(routes.iter().map(String::as_str).collect()),
+        })
+    }
+
+    /// A directory of settings for each stage is part of the source, and would go to the wrong one.
+    fn ensure_same_settings(
+        &self,
+        source: &ServingSource,
+        replaced: Option<&ServingSource>,
+    ) -> Result<(), PromotionError> {
+        match (
+            source.settings_directory(),
+            replaced.and_then(ServingSource::settings_directory),
+        ) {
+            (Some(own), Some(other)) if own != other => Err(self.template_error(format!(
+                "it has the settings in {own}, and that fleet has those in {other}"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// An urgent fix may have gone to the target alone.
+    fn unknown_source_warning(&self, state: &ClusterState) -> Option<Finding> {
+        let owner = self.request.kind.owner();
+        let replaced = state.serving_source(&self.fleet, owner)?;
+        if state.source(&self.from, owner, replaced.digest).is_some() {
+            return None;
+        }
+        let commit = state.commit_of(&self.fleet, replaced);
+        let commit = commit.map_or_else(String::new, |commit| format!(" (commit {commit:.12})"));
+        let message = format!(
+            "this replaces a source{commit} that fleet {} has not had: check that no fix is lost",
+            self.from
+        );
+        Some(warning("replaces-own-source", message))
+    }
+
+    /// Renders as `config publish` would for the target, except that a template which was rendered
+    /// once in the origin is not left to the nodes.
+    fn render(
+        &self,
+        state: &ClusterState,
+        source: &ServingSource,
+        template: &StoredTemplate,
+        values: BTreeMap<String, String>,
+    ) -> Result<TargetDocument, PromotionError> {
+        let error = |error: PreviewError| self.template_error(error.to_string());
+        let inputs = RenderInputs {
+            values,
+            fills_references: source.fills_references(),
+        };
+        let previewer = template.previewer(&inputs).map_err(error)?;
+        let is_once_preferred = source.manifest.render.is_none()
+            || state.has_teams(&self.fleet)
+            || previewer.computes_only_with(state.fleet_variables(&self.fleet));
+        let mut preview = None;
+        if is_once_preferred && previewer.knows_all_computed() {
+            preview = previewer.with_references().map_err(error)?;
+        }
+        let preview = match preview {
+            Some(preview) => preview,
+            None => previewer.for_nodes().map_err(error)?,
+        };
+        let allows_gaps = source
+            .record
+            .as_ref()
+            .is_some_and(|record| record.allow_warnings);
+        if let Some(gap) = preview.missing_inputs.first().filter(|_| !allows_gaps) {
+            return Err(self.template_error(gap.to_string()));
+        }
+        let version = previewer
+            .to_version(&preview, &inputs.values, allows_gaps)
+            .map_err(|error| self.template_error(error.to_string()))?;
+        let mut manifest = BundleManifest {
+            variables: version.variables,
+            render: version.render,
+            ..source.manifest.clone()
+        };
+        let record = FileRef::from_content(version.record.as_bytes());
+        manifest.sources.insert(TemplateRecord::FILE.into(), record);
+        Ok(TargetDocument {
+            text: preview.document,
+            manifest,
+            record: Some(version.record),
+        })
+    }
+
+    fn template_error(&self, reason: String) -> PromotionError {
+        let fleet = self.fleet.clone();
+        PromotionError::Template { fleet, reason }
+    }
+}
+
+fn warning(code: &'static str, message: String) -> Finding {
+    Finding::new(FindingSeverity::Warning, code, String::new(), message)
+}

@@ -1,0 +1,109 @@
+//! Identifies the source of a draft, and gives the draft its fleet's values.
+
+use bytes::Bytes;
+use krakend_bundle::{BundleManifest, MANIFEST_KEY, TemplateRecord};
+use krakend_domain::{ContentDigests, Digest, Owner, SourceDocument};
+use krakend_gateway::ConfigReport;
+
+use crate::document::{self, DocumentError, parse_text};
+use crate::variables::{self, may_use_variables};
+use crate::{AdmissionContext, AdmissionError, Draft, FleetComposer, PublishError, digests};
+
+/// A draft with its fleet's values.
+pub struct FilledDraft {
+    pub draft: Draft,
+    pub warnings: ConfigReport,
+}
+
+pub async fn fill_in<C: AdmissionContext>(
+    context: &C,
+    draft: &Draft,
+) -> Result<FilledDraft, PublishError<C::Error>> {
+    let mut draft = draft.clone();
+    // Most documents are plain, and should not pay for a linearizable read.
+    if !may_use_variables(&draft.body) {
+        let warnings = ConfigReport::default();
+        return Ok(FilledDraft { draft, warnings });
+    }
+    let composer = FleetComposer::new(&Box::pin(context.latest_state()).await?, &draft.fleet);
+    let fill = move || -> Result<_, AdmissionError> {
+        let values = composer.state.fleet_variables(&draft.fleet);
+        let filled = variables::fill_in(values, &draft.body);
+        draft.body = filled.body;
+        let of_template = template_source(&composer, &draft.body)?;
+        let digests = &mut draft.request.digests;
+        if digests.source.is_none() && of_template.is_some() {
+            digests.source = of_template;
+            digests.is_template = true;
+        }
+        let warnings = filled.warnings;
+        Ok(FilledDraft { draft, warnings })
+    };
+    Ok(context.run(fill).await??)
+}
+
+/// The source of a document that was rendered once with a fleet's values, if it still is that rendering.
+fn template_source(
+    composer: &FleetComposer,
+    body: &[u8],
+) -> Result<Option<Digest>, AdmissionError> {
+    let Ok(document) = parse_text(body) else {
+        return Ok(None);
+    };
+    let Some(Ok(manifest)) = document.get(MANIFEST_KEY).map(BundleManifest::from_member) else {
+        return Ok(None);
+    };
+    let Some(record) = composer.template_record(&manifest) else {
+        return Ok(None);
+    };
+    let Some(inputs) = &record.rendered_with else {
+        return Ok(None);
+    };
+    composer.ensure_own_values(inputs)?;
+    if !composer.is_rendering(&document, &manifest, &record, inputs) {
+        return Ok(None);
+    }
+    Ok(digests::of_template(&manifest, &record.layout).ok())
+}
+
+impl Draft {
+    /// The digests of the body. A source that the request names already is retained. In a fleet
+    /// with teams, `composer` tells the platform's part from the endpoints that are ignored.
+    pub(crate) fn digests(
+        &self,
+        composer: Option<&FleetComposer>,
+    ) -> Result<ContentDigests, DocumentError> {
+        let mut digests = digests::of_input(&self.body)?;
+        let known = &self.request.digests;
+        if known.source.is_some() {
+            digests.source = known.source;
+            digests.is_template = known.is_template;
+        } else if *self.request.kind.owner() == Owner::Platform
+            && let Some(own) = composer.and_then(|composer| composer.without_teams(&self.body))
+        {
+            digests.source = digests::of_input(&own)?.source;
+        }
+        Ok(digests)
+    }
+}
+
+/// The form in which a team's document is retained for a promotion.
+pub fn source_document(
+    composer: &FleetComposer,
+    body: &Bytes,
+) -> Result<SourceDocument, DocumentError> {
+    let manifest = document::parse_manifest(body)?.unwrap_or_default();
+    let record = composer.template_record(&manifest);
+    let is_rendered_again = record.is_some_and(|record| record.rendered_with.is_some());
+    let sources = manifest
+        .sources
+        .iter()
+        .filter(|(name, _)| is_rendered_again || *name == TemplateRecord::FILE);
+    let files = manifest.specs.iter().chain(sources);
+    Ok(SourceDocument {
+        body: document::compress(body)?.into(),
+        files: files
+            .filter_map(|(_, file)| file.sha256.parse().ok())
+            .collect(),
+    })
+}
