@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{api_path::percent_encode, client::ApiClient, fleet_lookup, hint::hint};
 
 /// The actions of the audit trail, as the group's state machine names them.
-const AUDIT_ACTIONS: [&str; 63] = [
+const AUDIT_ACTIONS: [&str; 65] = [
     "abort-rollout",
     "approve-rollout",
     "change-gateway",
@@ -60,6 +60,8 @@ const AUDIT_ACTIONS: [&str; 63] = [
     "set-access-settings",
     "set-check",
     "set-declarations",
+    "set-promotion-rule",
+    "set-variables",
     "set-enforcement",
     "set-policy",
     "set-rule-combination",

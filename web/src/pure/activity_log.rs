@@ -187,6 +187,8 @@ fn describe_record(record: &AuditRecord) -> String {
         "restart-gateway" => "restarted the gateway of",
         "invite-manager" => "invited a manager with",
         "set-declarations" => "set whether losses need a declaration in",
+        "set-promotion-rule" => "set the promotion rule of",
+        "set-variables" => "changed the variables of",
         "set-policy" => "set the rollout policy of",
         "set-check" => "set the external check",
         "remove-check" => "removed the external check",

@@ -19,6 +19,13 @@ async fn released_command_lines_list_tokens_with_grants_and_verify_the_audit_tra
             .create_token(json!({"grant": grant, "fleets": ["default"]}))
             .await?;
     }
+    for kind in ["member", "review", "audit"] {
+        group
+            .create_token(
+                json!({"grants": [{"kind": kind}, {"kind": "check", "fleets": ["default"]}]}),
+            )
+            .await?;
+    }
     group
         .request(0, HttpRequest::get("/v1/snapshot"))
         .await?
@@ -35,6 +42,9 @@ async fn released_command_lines_list_tokens_with_grants_and_verify_the_audit_tra
         };
         for (line, expected) in [
             ("token list", "publish"),
+            ("token list", "member"),
+            ("token list", "review"),
+            ("token list", "audit"),
             ("audit list", "create-token"),
             ("audit verify", ""),
         ] {

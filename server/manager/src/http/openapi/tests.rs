@@ -55,6 +55,8 @@ const UNAUDITED_OPERATIONS: &[&str] = &[
     "post_session",
     "check_files",
     "preview_objective",
+    "preview_promotion",
+    "remove_promotion_rule",
     "remove_enforcement",
     "remove_external_check",
     "remove_policy",
