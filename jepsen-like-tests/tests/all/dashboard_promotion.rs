@@ -39,6 +39,7 @@ async fn run_all_checks(page: &DashboardPage<'_>, dir: &Path, stages: &TestFleet
     .await?;
 
     click_in(page, "th[data-name=eu]", "fleet-variables").await?;
+    page.wait_for_element("variable-lines").await?;
     page.paste("variable-lines", "REGION=5\nSTAGE=production")
         .await?;
     page.screenshot_and_audit(dir, "fleet-variables").await?;

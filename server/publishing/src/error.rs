@@ -99,7 +99,7 @@ pub enum AdmissionError {
     )]
     TeamTooLarge(usize),
     #[error(
-        "the template was rendered with another {name} than fleet {fleet} has: publish the template again, or promote it"
+        "the template was rendered with another {name} than fleet {fleet} has: publish its directory with a command line of 0.4.0 or later, or promote it"
     )]
     RenderedWithOtherValue { fleet: FleetName, name: String },
 }

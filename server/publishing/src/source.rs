@@ -6,6 +6,7 @@ use krakend_domain::{ContentDigests, Digest, Owner, SourceDocument};
 use krakend_gateway::ConfigReport;
 
 use crate::document::{self, DocumentError, parse_text};
+use crate::template::is_rendering;
 use crate::variables::{self, may_use_variables};
 use crate::{AdmissionContext, AdmissionError, Draft, FleetComposer, PublishError, digests};
 
@@ -53,14 +54,23 @@ fn template_source(
     let Some(Ok(manifest)) = document.get(MANIFEST_KEY).map(BundleManifest::from_member) else {
         return Ok(None);
     };
+    if let Some(render) = &manifest.render {
+        if let Ok(template) = composer.template(&manifest, &render.layout) {
+            composer.ensure_own_values(&template, &manifest.variables.unwrap_or_default())?;
+        }
+        return Ok(None);
+    }
     let Some(record) = composer.template_record(&manifest) else {
         return Ok(None);
     };
     let Some(inputs) = &record.rendered_with else {
         return Ok(None);
     };
-    composer.ensure_own_values(inputs)?;
-    if !composer.is_rendering(&document, &manifest, &record, inputs) {
+    let Ok(template) = composer.template(&manifest, &record.layout) else {
+        return Ok(None);
+    };
+    composer.ensure_own_values(&template, &inputs.values)?;
+    if !is_rendering(&document, &template, inputs) {
         return Ok(None);
     }
     Ok(digests::of_template(&manifest, &record.layout).ok())

@@ -1,8 +1,10 @@
 //! Reads the template of a bundle from a fleet's stored files.
 
+use std::collections::BTreeMap;
+
 use krakend_bundle::files::StoredSources;
 use krakend_bundle::{
-    BundleManifest, RenderInputs, StoredTemplate, TemplateRecord, preview_digest,
+    BundleManifest, RenderInputs, StoredTemplate, TemplateLayout, TemplateRecord, preview_digest,
 };
 use serde_json::Value;
 
@@ -17,7 +19,7 @@ impl FleetComposer {
     pub(crate) fn template(
         &self,
         manifest: &BundleManifest,
-        record: &TemplateRecord,
+        layout: &TemplateLayout,
     ) -> Result<StoredTemplate, String> {
         let mut sources = StoredSources::default();
         for (name, file) in &manifest.sources {
@@ -25,32 +27,17 @@ impl FleetComposer {
             let content = content.ok_or_else(|| format!("its file {name} is not stored"))?;
             sources.0.insert(name.clone(), content);
         }
-        StoredTemplate::load(record, sources).map_err(|error| error.to_string())
+        StoredTemplate::load(layout, sources).map_err(|error| error.to_string())
     }
 
-    /// Whether the document is what its template gives with these inputs. The publisher's word is
-    /// not enough: an edited document would pass for a source that has served.
-    pub(crate) fn is_rendering(
+    /// Rejects a rendering that lacks one of the fleet's values. They cannot be put in afterwards.
+    pub(crate) fn ensure_own_values(
         &self,
-        document: &Value,
-        manifest: &BundleManifest,
-        record: &TemplateRecord,
-        inputs: &RenderInputs,
-    ) -> bool {
-        let render = || -> Option<Value> {
-            let template = self.template(manifest, record).ok()?;
-            let preview = template.previewer(inputs).ok()?.with_references().ok()??;
-            serde_json::from_str(&preview.document).ok()
-        };
-        render().is_some_and(|rendered| preview_digest(&rendered) == preview_digest(document))
-    }
-
-    /// Rejects a document that was rendered with another value than the fleet's. That cannot be
-    /// replaced afterwards.
-    pub(crate) fn ensure_own_values(&self, inputs: &RenderInputs) -> Result<(), AdmissionError> {
-        let own = self.state.fleet_variables(&self.fleet);
-        let mut values = inputs.values.iter();
-        match values.find(|(name, value)| own.get(*name).is_some_and(|own| own != *value)) {
+        template: &StoredTemplate,
+        values: &BTreeMap<String, String>,
+    ) -> Result<(), AdmissionError> {
+        let mut own = self.state.fleet_variables(&self.fleet).iter();
+        match own.find(|(name, value)| template.reads(name) && values.get(*name) != Some(value)) {
             Some((name, _)) => Err(AdmissionError::RenderedWithOtherValue {
                 fleet: self.fleet.clone(),
                 name: name.clone(),
@@ -58,4 +45,14 @@ impl FleetComposer {
             None => Ok(()),
         }
     }
+}
+
+/// Whether the document is what the template gives with these inputs. The publisher's word is not
+/// enough: an edited document would pass for a source that has served.
+pub fn is_rendering(document: &Value, template: &StoredTemplate, inputs: &RenderInputs) -> bool {
+    let render = || -> Option<Value> {
+        let preview = template.previewer(inputs).ok()?.with_references().ok()??;
+        serde_json::from_str(&preview.document).ok()
+    };
+    render().is_some_and(|rendered| preview_digest(&rendered) == preview_digest(document))
 }

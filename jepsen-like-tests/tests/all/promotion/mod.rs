@@ -19,17 +19,19 @@ use crate::group::{ManagerGroup, TIMEOUT};
 use crate::pool::NodePool;
 use crate::test_fleet::TestFleet;
 
+/// A canary needs an old node to be compared with. Node `n` is in fleet `n % 3`.
+const NODES: usize = 6;
 pub const FLEETS: [&str; 3] = ["staging", "eu", "us"];
 
-/// Starts the three fleets with one node each, the team `orders` and a first version. Each fleet's
+/// Starts the three fleets with two nodes each, the team `orders` and a first version. Each fleet's
 /// `REGION` is its index.
 pub async fn start_stages(managers: usize) -> Result<TestFleet> {
     let group = ManagerGroup::start(managers).await?;
     group.wait_for_newest_level().await?;
+    crate::operator::install_license(&group, NODES)?;
     let backend = SampleBackend::start(ports::reserve_many(1)?[0]).await?;
     let settings = |_| String::new();
-    let mut pool =
-        NodePool::start_on(&group, FLEETS.len(), |_| Ipv4Addr::LOCALHOST, settings, 0).await?;
+    let mut pool = NodePool::start_on(&group, NODES, |_| Ipv4Addr::LOCALHOST, settings, 0).await?;
     let mut installation = json!({});
     for (index, name) in FLEETS.into_iter().enumerate() {
         installation["fleets"][name] = json!({
@@ -38,7 +40,7 @@ pub async fn start_stages(managers: usize) -> Result<TestFleet> {
         });
     }
     group.put("/v1/installation", &installation).await?;
-    for (index, name) in FLEETS.into_iter().enumerate() {
+    for (index, name) in FLEETS.into_iter().cycle().take(NODES).enumerate() {
         let created = group
             .post(0, "/v1/join-tokens", &json!({"fleet": name}))
             .await?;

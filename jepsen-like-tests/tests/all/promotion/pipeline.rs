@@ -13,7 +13,7 @@ use jepsen_like_tests::{
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
 
-use super::{FLEETS, orders, start_stages, wait_for_response};
+use super::{FLEETS, NODES, orders, start_stages, wait_for_response};
 use crate::group::TIMEOUT;
 use crate::operator::command;
 use crate::teams::assert_contains;
@@ -168,8 +168,9 @@ async fn a_commit_passes_three_fleets_and_one_that_staging_rolled_back_is_refuse
     std::fs::create_dir(&pipeline.repository)?;
     pipeline.git("init")?;
     let colleague = set_up_company(&stages, &pipeline.issuer).await?;
-    let clients = LoadClients::start(
+    let clients = LoadClients::start_on(
         &stages.pool,
+        NODES,
         &[ClientBehaviour::KeepAlive("/users/{id}", 20)],
     );
     clients.wait_for_responses(600).await?;

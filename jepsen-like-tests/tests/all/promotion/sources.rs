@@ -86,9 +86,12 @@ async fn a_template_beside_teams_is_rendered_for_each_fleet_and_an_edit_of_it_is
         &stages.publish(&edited, "--fleet eu", 1).await?,
         &["has not served there"],
     );
+    stages
+        .run("fleets variables STAGE=closed --fleet eu", 0)
+        .await?;
     assert_contains(
-        &stages.publish(&edited, "--fleet staging", 1).await?,
-        &["rendered with another"],
+        &stages.publish(&edited, "--fleet eu", 1).await?,
+        &["rendered with another STAGE"],
     );
 
     // Staging renders this edit as before, and must still let it pass.

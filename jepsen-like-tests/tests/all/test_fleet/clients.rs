@@ -41,8 +41,13 @@ pub struct LoadClients {
 
 impl LoadClients {
     pub fn start(pool: &NodePool, behaviours: &[ClientBehaviour]) -> Self {
+        Self::start_on(pool, NODES, behaviours)
+    }
+
+    /// Sends requests to the pool's first `nodes` nodes.
+    pub fn start_on(pool: &NodePool, nodes: usize, behaviours: &[ClientBehaviour]) -> Self {
         let (counters, mut tasks) = (Arc::<ClientCounters>::default(), JoinSet::new());
-        for node in (0..NODES).map(|index| pool.public(index)) {
+        for node in (0..nodes).map(|index| pool.public(index)) {
             for behaviour in behaviours {
                 tasks.spawn(run_client(node, *behaviour, counters.clone()));
             }

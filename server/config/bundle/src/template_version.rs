@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::files::{FileSource, StoredSources};
 use crate::{
-    FlexibleConfig, FlexibleConfigError, NodeRendering, PreviewError, RenderInputs,
+    FlexibleConfig, FlexibleConfigError, NodeRendering, PreviewError, RenderInputs, TemplateLayout,
     TemplatePreview, TemplatePreviewer, TemplateRecord, preview_digest,
 };
 
@@ -89,12 +89,12 @@ impl StoredTemplate {
     /// # Errors
     /// A file is missing, or cannot be parsed.
     pub fn load(
-        record: &TemplateRecord,
+        layout: &TemplateLayout,
         sources: StoredSources,
     ) -> Result<Self, StoredTemplateError> {
-        let main = sources.read_text(&record.layout.main)?;
+        let main = sources.read_text(&layout.main)?;
         Ok(Self {
-            flexible: FlexibleConfig::load(&record.layout, &main, &sources)?,
+            flexible: FlexibleConfig::load(layout, &main, &sources)?,
             sources,
         })
     }

@@ -64,7 +64,9 @@ impl ServingSource {
     /// The template, if other values make another document of it.
     pub fn template(&self, composer: &FleetComposer) -> Result<Option<StoredTemplate>, String> {
         match &self.record {
-            Some(record) if self.is_template => composer.template(&self.manifest, record).map(Some),
+            Some(record) if self.is_template => {
+                composer.template(&self.manifest, &record.layout).map(Some)
+            }
             Some(record) if record.rendered_with.is_some() => Err(format!(
                 "its document was edited in fleet {}, or needs KrakenD to be rendered",
                 composer.fleet

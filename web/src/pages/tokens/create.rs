@@ -1,6 +1,5 @@
 //! The dialog that creates an access token with a name, role, lifetime, fleets and rate limits.
 
-use super::role_description;
 use crate::data::api::{self, RequestError};
 use crate::data::store::AppStore;
 use crate::pure::token;
@@ -202,5 +201,13 @@ pub fn CreateTokenDialog(store: AppStore, open: RwSignal<bool>) -> impl IntoView
                 }.into_any(),
             }}
         </ModalDialog>
+    }
+}
+
+fn role_description(role: Role) -> &'static str {
+    match role {
+        Role::Viewer => "read everything except secrets",
+        Role::Operator => "publish, roll back, drain and remove nodes",
+        Role::Admin => "manage everything: managers, licence, tokens, keys",
     }
 }
