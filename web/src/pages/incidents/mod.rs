@@ -209,7 +209,7 @@ fn row(
             </time></td>
             <td class="wide">
                 {move || mark.get().map(|mark| view! { <MarkIcon mark /> })}
-                <a class="row-link" href=text(|store, incident| details_url(store, incident))>{text(|_, lead| lead.headline().to_owned())}</a>
+                <a class="row-link" href=text(details_url)>{text(|_, lead| lead.headline().to_owned())}</a>
                 {size}
             </td>
             <td class="c-kind">{text(|_, it| incident::severity_label(it.severity).to_owned())}</td>
