@@ -83,7 +83,7 @@ alarm_kinds! {
     RolloutRegressed "rollout-regressed" Configuration Warning 0 "the fleet {serves|served} worse since {subject}";
     RolloutRolledBack "rollout-rolled-back" Configuration Warning 0 "the rollout of {subject} failed and was rolled back";
     TeamPublicationFailed "team-publication-failed" Configuration Warning 0 "a publication of team {subject} failed or was reverted";
-    SourceRolledBack "source-rolled-back" Configuration Warning 0 "a promoted source {is|was} still serving after its rollback";
+    SourceRolledBack "source-rolled-back" Configuration Warning 0 "a source of {subject} {is|was} still serving after its rollback elsewhere";
     TeamApprovalPending "team-approval-pending" Configuration Info 0 "a publication of team {subject} {waits|waited} for approval";
     NodeFailing "node-failing" Nodes Warning 30 "{share} requests on {subject} {fail|failed}";
     NodeRefusing "node-refusing" Nodes Warning 30 "node {subject} {refuses|refused} requests that other nodes {serve|served}";

@@ -51,6 +51,9 @@ pub struct PromotionRequest {
     /// Values for variables that the target fleet does not have.
     #[serde(default)]
     pub variables: BTreeMap<String, String>,
+    /// Accept a security setting of the platform's that has no effect, as a publication can.
+    #[serde(default)]
+    pub allow_warnings: bool,
 }
 
 /// The result of a promotion.

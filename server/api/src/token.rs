@@ -89,7 +89,7 @@ pub struct SignOut {
     pub ended_sessions: u32,
     /// The person's own token, and those made by the person or with one of them.
     pub tokens: Vec<Token>,
-    /// The ids of the usable join tokens that were made under the person's name.
+    /// The ids of the usable join tokens that were made under the person's name, or with one of `tokens`.
     pub join_tokens: Vec<String>,
     /// Whether `tokens` and `join_tokens` are revoked now.
     pub revoked: bool,

@@ -1,5 +1,6 @@
 //! Turns the source that one fleet serves into a draft for another, with that fleet's values.
 
+mod checks;
 mod serving_source;
 mod values;
 
@@ -8,11 +9,9 @@ use std::collections::BTreeMap;
 use krakend_bundle::{
     BundleManifest, FileRef, PreviewError, RenderInputs, StoredTemplate, TemplateRecord,
 };
-use krakend_document::{endpoint_key, route};
 use krakend_domain::{ChangeRequest, ClusterState, CommandError, Commit, Digest, FleetName, Owner};
 use krakend_gateway::{ConfigReport, Finding, FindingSeverity};
 
-use crate::admission::list_names;
 use crate::{ComposeError, Draft, FleetComposer};
 use serving_source::ServingSource;
 
@@ -25,6 +24,7 @@ pub struct Promotion {
     pub expected_source: Option<Digest>,
     /// Values for variables that the target fleet does not have.
     pub values: BTreeMap<String, String>,
+    pub allow_warnings: bool,
 }
 
 pub struct PromotedDraft {
@@ -49,7 +49,7 @@ pub enum PromotionError {
     )]
     RolledBack { fleet: FleetName, commit: String },
     #[error(
-        "commit {commit:.12} has not served in fleet {fleet}, so nothing was promoted: publish it there, and wait for the outcome"
+        "fleet {fleet} has no record that commit {commit:.12} has served, so nothing was promoted: unless a later commit has replaced it, publish it there, and wait for the outcome"
     )]
     NotServed { fleet: FleetName, commit: String },
     #[error(
@@ -60,6 +60,12 @@ pub enum PromotionError {
         commit: String,
         serving: String,
     },
+    #[error("fleet {0} has rolled this source back, so nothing was promoted: correct it")]
+    SourceRolledBack(FleetName),
+    #[error(
+        "{endpoints}: left by a team in fleet {from}, and no part of the platform's source there. Publish the platform's files in {from} first, with or without them"
+    )]
+    InheritedEndpoints { from: FleetName, endpoints: String },
     #[error("fleet {0} serves another source by now, so nothing was promoted")]
     OtherSource(FleetName),
     #[error(
@@ -105,23 +111,20 @@ impl Promotion {
         state.ensure_owner(&self.from, owner)?;
         state.ensure_owner(&self.fleet, owner)?;
         self.ensure_commit_serves(state)?;
-        let serving = state.serving_source(&self.from, owner);
-        if self.expected_source.is_some()
-            && self.expected_source != serving.map(|source| source.digest)
-        {
-            return Err(PromotionError::OtherSource(self.from.clone()));
-        }
+        self.ensure_source_serves(state)?;
         let origin = FleetComposer::new(state, &self.from);
         let target = FleetComposer::new(state, &self.fleet);
         let source = ServingSource::load(&origin, owner)?;
         // A fleet's first promotion replaces nothing.
         let replaced = ServingSource::load(&target, owner).ok();
+        self.ensure_nothing_inherited(state, &source)?;
         self.ensure_same_owners(&target)?;
         self.ensure_same_settings(&source, replaced.as_ref())?;
         let template = source
             .template(&origin)
             .map_err(|reason| self.template_error(reason))?;
         let mut warnings = Vec::from_iter(self.unknown_source_warning(state));
+        warnings.extend(self.literal_secret_warning(&source));
         let values = self.target_values(
             state,
             &source,
@@ -150,7 +153,8 @@ impl Promotion {
                     .newest_version(&self.fleet)
                     .map(|newest| newest.digest),
                 base: None,
-                allow_warnings: source.record.is_some_and(|record| record.allow_warnings),
+                allow_warnings: self.allow_warnings
+                    || source.record.is_some_and(|record| record.allow_warnings),
             },
             copied_files: source.files,
             new_file: document.record.map(String::into_bytes),
@@ -176,92 +180,6 @@ impl Promotion {
                 change.map_or_else(String::new, |change| change.request.message.clone());
         }
         request
-    }
-
-    fn ensure_commit_serves(&self, state: &ClusterState) -> Result<(), PromotionError> {
-        let Some(Commit { id, .. }) = &self.request.commit else {
-            return Ok(());
-        };
-        let owner = self.request.kind.owner();
-        let serving = state.serving_source(&self.from, owner);
-        let digest = state.source_of_commit(&self.from, owner, id);
-        let source = digest.and_then(|digest| state.source(&self.from, owner, digest));
-        let fleet = self.from.clone();
-        let commit = id.clone();
-        match source {
-            Some(source) if source.is_serving() => Ok(()),
-            Some(source) if source.rolled_back_ms.is_some() => {
-                Err(PromotionError::RolledBack { fleet, commit })
-            }
-            Some(_) => {
-                let serving = match serving.and_then(|serving| state.commit_of(&fleet, serving)) {
-                    Some(serving) => format!("commit {serving:.12}"),
-                    None => "a later change".into(),
-                };
-                Err(PromotionError::OtherCommit {
-                    fleet,
-                    commit,
-                    serving,
-                })
-            }
-            None => Err(PromotionError::NotServed { fleet, commit }),
-        }
-    }
-
-    /// The origin's platform lacks what belongs to a team there.
-    fn ensure_same_owners(&self, target: &FleetComposer) -> Result<(), PromotionError> {
-        let Ok(serving) = target.serving() else {
-            return Ok(());
-        };
-        if *self.request.kind.owner() != Owner::Platform {
-            return Ok(());
-        }
-        let lost = serving.platform_endpoints().iter().filter(|endpoint| {
-            let (path, _) = endpoint_key(endpoint);
-            target.state.team_of_path(&self.from, &path).is_some()
-        });
-        let routes = Vec::from_iter(lost.map(route));
-        if routes.is_empty() {
-            return Ok(());
-        }
-        Err(PromotionError::OtherOwners {
-            from: self.from.clone(),
-            fleet: self.fleet.clone(),
-            endpoints: list_names(routes.iter().map(String::as_str).collect()),
-        })
-    }
-
-    /// A directory of settings for each stage is part of the source, and would go to the wrong one.
-    fn ensure_same_settings(
-        &self,
-        source: &ServingSource,
-        replaced: Option<&ServingSource>,
-    ) -> Result<(), PromotionError> {
-        match (
-            source.settings_directory(),
-            replaced.and_then(ServingSource::settings_directory),
-        ) {
-            (Some(own), Some(other)) if own != other => Err(self.template_error(format!(
-                "it has the settings in {own}, and that fleet has those in {other}"
-            ))),
-            _ => Ok(()),
-        }
-    }
-
-    /// An urgent fix may have gone to the target alone.
-    fn unknown_source_warning(&self, state: &ClusterState) -> Option<Finding> {
-        let owner = self.request.kind.owner();
-        let replaced = state.serving_source(&self.fleet, owner)?;
-        if state.source(&self.from, owner, replaced.digest).is_some() {
-            return None;
-        }
-        let commit = state.commit_of(&self.fleet, replaced);
-        let commit = commit.map_or_else(String::new, |commit| format!(" (commit {commit:.12})"));
-        let message = format!(
-            "this replaces a source{commit} that fleet {} has not had: check that no fix is lost",
-            self.from
-        );
-        Some(warning("replaces-own-source", message))
     }
 
     /// Renders as `config publish` would for the target, except that a template which was rendered

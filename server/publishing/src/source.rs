@@ -22,7 +22,8 @@ pub async fn fill_in<C: AdmissionContext>(
 ) -> Result<FilledDraft, PublishError<C::Error>> {
     let mut draft = draft.clone();
     // Most documents are plain, and should not pay for a linearizable read.
-    if !may_use_variables(&draft.body) {
+    let has_rule = context.inspect(|state| state.promotion_rule(&draft.fleet).is_some());
+    if !has_rule && !may_use_variables(&draft.body) {
         let warnings = ConfigReport::default();
         return Ok(FilledDraft { draft, warnings });
     }
@@ -32,15 +33,36 @@ pub async fn fill_in<C: AdmissionContext>(
         let filled = variables::fill_in(values, &draft.body);
         draft.body = filled.body;
         let of_template = template_source(&composer, &draft.body)?;
-        let digests = &mut draft.request.digests;
-        if digests.source.is_none() && of_template.is_some() {
-            digests.source = of_template;
-            digests.is_template = true;
+        if draft.request.digests.source.is_none() {
+            let source = of_template.or_else(|| source_in_first_stage(&composer, &draft));
+            draft.request.digests.source = source;
+            draft.request.digests.is_template = of_template.is_some();
         }
         let warnings = filled.warnings;
         Ok(FilledDraft { draft, warnings })
     };
     Ok(context.run(fill).await??)
+}
+
+/// The platform's source leaves out the endpoints of teams, and the fleets of a pipeline can have
+/// different teams. So they all go by those of the first, unless that leaves out something which
+/// would serve here.
+fn source_in_first_stage(composer: &FleetComposer, draft: &Draft) -> Option<Digest> {
+    let FleetComposer { state, fleet } = composer;
+    let first = FleetComposer::new(state, state.first_stage(fleet));
+    if first.fleet == *fleet || *draft.request.kind.owner() != Owner::Platform {
+        return None;
+    }
+    let own = composer.without_teams(&draft.body);
+    if first
+        .without_teams(own.as_deref().unwrap_or(&draft.body))
+        .is_some()
+    {
+        return None;
+    }
+    let part = first.without_teams(&draft.body);
+    let digests = digests::of_input(part.as_deref().unwrap_or(&draft.body)).ok()?;
+    digests.source.filter(|_| !digests.is_template)
 }
 
 /// The source of a document that was rendered once with a fleet's values, if it still is that rendering.

@@ -28,7 +28,7 @@ pub enum CompositionError {
     #[error(transparent)]
     Manifest(#[from] ManifestError),
     #[error(
-        "each node renders this template itself, so teams' endpoints cannot be added to it: write ${{NAME}} references for what differs between nodes"
+        "each node renders this template itself, so teams' endpoints cannot be added to it: give the variables of its conditions a value with `fleets variables` or --var, and write ${{NAME}} references for what differs between nodes"
     )]
     RenderedOnNodes,
 }

@@ -1,6 +1,8 @@
 //! Promotion from staging to two regions: variables, the rule, rights and strict waits.
 
+mod owners;
 mod pipeline;
+mod rollbacks;
 mod sources;
 
 use std::net::Ipv4Addr;
@@ -109,4 +111,17 @@ async fn wait_for_response(
         },
     )
     .await
+}
+
+/// Sets a rule that a quiet fleet can meet.
+async fn require_specs(stages: &TestFleet, fleet: &str, from: &str, time: &str) -> Result<()> {
+    let line = format!(
+        "fleets policy --fleet {fleet} --served-in {from} --served-for {time} --accept-specs"
+    );
+    stages.run(&line, 0).await.map(drop)
+}
+
+/// A spec that expects 200 for this path.
+fn spec(path: &str) -> String {
+    json!({"in": {"method": "GET", "url": format!("http://gateway{path}")}, "out": {"status_code": 200}}).to_string()
 }

@@ -4,17 +4,10 @@ use anyhow::{Result, ensure};
 use jepsen_like_tests::http::HttpRequest;
 use serde_json::{Value, json};
 
-use super::{orders, start_stages, wait_for_response, write_files};
+use super::{orders, require_specs, spec, start_stages, wait_for_response, write_files};
 use crate::group::assert_problem;
 use crate::teams::{assert_contains, endpoint};
 use crate::test_fleet::TestFleet;
-
-const USERS_SPEC: &str =
-    r#"{"in": {"method": "GET", "url": "http://gateway/users/1"}, "out": {"status_code": 200}}"#;
-const ORDERS_SPEC: &str =
-    r#"{"in": {"method": "GET", "url": "http://gateway/orders/a"}, "out": {"status_code": 200}}"#;
-const QUIET_RULE: &str =
-    "fleets policy --fleet eu --served-in staging --served-for 0s --accept-specs";
 
 fn template(stages: &TestFleet, production_path: &str) -> String {
     let branch = |path: &str| endpoint(path, "/documents/terms").to_string();
@@ -40,14 +33,14 @@ async fn a_template_beside_teams_is_rendered_for_each_fleet_and_an_edit_of_it_is
             0,
         )
         .await?;
-    stages.run(QUIET_RULE, 0).await?;
+    require_specs(&stages, "eu", "staging", "0s").await?;
     let write = |path| {
         write_files(
             &stages,
             "platform",
             &[
                 ("krakend.tmpl", &template(&stages, path)),
-                ("specs/users.json", USERS_SPEC),
+                ("specs/users.json", &spec("/users/1")),
             ],
         )
     };
@@ -120,7 +113,7 @@ async fn no_value_of_the_origin_reaches_the_target_and_specs_count_for_a_quiet_f
 {
     const PROMOTE: &str = "config promote --from staging --to eu --team orders --wait";
     let stages = start_stages(1).await?;
-    stages.run(QUIET_RULE, 0).await?;
+    require_specs(&stages, "eu", "staging", "0s").await?;
     let document =
         json!({"endpoints": [endpoint("/orders/a", "/orders/${REGION}${SHARD}")]}).to_string();
     let dir = write_files(&stages, "orders", &[("krakend.json", &document)])?;
@@ -138,7 +131,7 @@ async fn no_value_of_the_origin_reaches_the_target_and_specs_count_for_a_quiet_f
     let promote = format!("{PROMOTE} --var SHARD=2");
     assert_contains(&stages.run(&promote, 1).await?, &["no rollout has judged"]);
 
-    write_files(&stages, "orders", &[("specs/a.json", ORDERS_SPEC)])?;
+    write_files(&stages, "orders", &[("specs/a.json", &spec("/orders/a"))])?;
     stages.run(&publish, 0).await?;
     stages.run(&promote, 0).await?;
     ensure!(wait_for_response(&stages, 1, "/orders/a", 200).await?["order_id"] == 12);
@@ -327,5 +320,51 @@ async fn a_promotion_needs_the_right_to_read_its_source_and_loses_no_team_s_endp
         .run("config promote --from staging --to us", 1)
         .await?;
     assert_contains(&refusal, &["GET /orders/a: a team's in fleet staging"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn neither_a_shell_nor_a_source_that_renders_alike_decides_a_branch_in_production()
+-> Result<()> {
+    let stages = start_stages(1).await?;
+    require_specs(&stages, "eu", "staging", "0s").await?;
+    // `HOME` is in the publisher's shell.
+    let text = format!(
+        r#"{{"version": 3, "host": ["{}"], "endpoints": [{} {{{{ if eq (env "HOME") "open" }}}}, {} {{{{ end }}}}]}}"#,
+        stages.backend.url(),
+        endpoint("/users/{id}", "/users/{id}"),
+        endpoint("/backdoor", "/users/1"),
+    );
+    let dir = write_files(&stages, "platform", &[("krakend.tmpl", &text)])?;
+    let publish = format!("config publish {} --fleet eu", dir.display());
+    assert_contains(
+        &stages.run(&publish, 1).await?,
+        &["give the variables of its conditions a value"],
+    );
+
+    let dir = write_files(
+        &stages,
+        "orders",
+        &[("krakend.json", &orders(&["/orders/a"]).to_string())],
+    )?;
+    let publish = format!(
+        "config publish {} --team orders --fleet eu --wait",
+        dir.display()
+    );
+    stages
+        .run(&format!("{publish} --now --reason first"), 0)
+        .await?;
+    let alike = json!({"endpoints": [endpoint("/orders/a", "${TARGET}")]}).to_string();
+    write_files(&stages, "orders", &[("krakend.json", &alike)])?;
+    assert_contains(
+        &stages
+            .run(&format!("{publish} --var TARGET=/orders/1"), 0)
+            .await?,
+        &["unchanged"],
+    );
+    let refusal = stages
+        .run(&format!("{publish} --var TARGET=/users/1"), 1)
+        .await?;
+    assert_contains(&refusal, &["has not served there"]);
     Ok(())
 }

@@ -9,7 +9,7 @@ use jepsen_like_tests::{
 use serde_json::{Value, json};
 
 use super::{TestTeam, assert_contains, endpoint, start_fleet};
-use crate::group::{TIMEOUT, assert_problem};
+use crate::group::{ManagerGroup, TIMEOUT, assert_problem};
 use crate::test_fleet::TestFleet;
 use crate::test_issuer::{AUDIENCE, TestIssuer};
 
@@ -218,4 +218,28 @@ async fn a_member_s_silences_and_objectives_reach_no_other_team_s_pager() -> Res
         403,
         "outside-team",
     )
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sign_out_revokes_a_join_token_that_was_made_by_way_of_another_token() -> Result<()> {
+    let group = ManagerGroup::start(1).await?;
+    group.wait_for_newest_level().await?;
+    let mut token = group.token.clone();
+    for name in ["maria", "script"] {
+        let request = HttpRequest::json(
+            "POST",
+            "/v1/tokens",
+            &json!({"name": name, "role": "admin"}),
+        );
+        let created = group.request_as(&token, request).await?.ok()?.json()?;
+        token = created["token"].as_str().context("a token")?.into();
+    }
+    let request = HttpRequest::json("POST", "/v1/join-tokens", &json!({"fleet": "default"}));
+    let created = group.request_as(&token, request).await?.ok()?.json()?;
+    let body = json!({"person": "maria", "revoke_tokens": true});
+    let result = group.post(0, "/v1/sign-outs", &body).await?;
+    ensure!(result["join_tokens"] == json!([created["id"]]), "{result}");
+    let remaining = group.get(0, "/v1/join-tokens").await?.to_string();
+    ensure!(!remaining.contains("script"), "{remaining}");
+    Ok(())
 }

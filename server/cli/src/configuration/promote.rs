@@ -18,7 +18,6 @@ use crate::{
     api_path::{fleet_path, percent_encode},
     changes::{ChangeId, follow, strict::StrictArgs},
     client::{ApiClient, ApiRequest},
-    follow::is_permanent,
     output::{EXIT_SUPERSEDED, EXIT_TIMEOUT, ExitCodeError, OutputFormat},
     response_error::ApiResponseError,
     rollout::{StartRolloutArgs, WaitDeadline},
@@ -26,7 +25,7 @@ use crate::{
 };
 
 /// While a source is not ready, the managers are asked this often, so that a rollback ends the wait.
-const READINESS_INTERVAL: Duration = Duration::from_secs(20);
+const READINESS_INTERVAL: Duration = Duration::from_secs(15);
 
 #[derive(clap::Args)]
 #[command(mut_arg("strict", |flag| flag.requires("wait")))]
@@ -58,6 +57,9 @@ pub struct PromoteArgs {
     /// Remove endpoints without confirmation, and do not count requests for them against a staged rollout
     #[arg(short, long)]
     yes: bool,
+    /// Accept security settings that have no effect, such as a misspelt token check
+    #[arg(long, conflicts_with = "team")]
+    allow_warnings: bool,
     /// Show what would change, and publish nothing
     #[arg(long, conflicts_with = "wait")]
     dry_run: bool,
@@ -99,6 +101,7 @@ impl PromoteArgs {
             from: self.from.clone(),
             team: self.team.clone(),
             source_digest: None,
+            allow_warnings: self.allow_warnings,
             variables: self.values.iter().cloned().collect(),
         };
         let preview = self
@@ -157,7 +160,7 @@ impl PromoteArgs {
             let is_expired = deadline.is_none_or(WaitDeadline::has_expired);
             let preview: api::PromotionPreview = match client.request(request).await {
                 Ok(response) => serde_json::from_slice(&response)?,
-                Err(error) if has_waited && !is_expired && !is_permanent(&error) => {
+                Err(error) if has_waited && !is_expired && !is_refusal(&error) => {
                     tokio::time::sleep(READINESS_INTERVAL).await;
                     continue;
                 }
@@ -277,6 +280,11 @@ fn status_line(change: &api::Change) -> String {
         change.position,
         change.waits_for.as_deref(),
     )
+}
+
+fn is_refusal(error: &anyhow::Error) -> bool {
+    let response = error.downcast_ref::<ApiResponseError>();
+    response.is_some_and(|response| response.status.is_client_error() && !response.is_token_limit())
 }
 
 /// A job whose commit has been replaced has not failed.

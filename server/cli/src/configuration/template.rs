@@ -88,7 +88,7 @@ impl TemplateRenderRequest<'_> {
         for (path, text) in includes::matching_files(&files, &previewer.possible_includes()) {
             sources.extend(stored_name(&path).map(|name| (name, text)));
         }
-        let mut preview = match self.preview(&previewer).await {
+        let mut preview = match self.preview(&previewer, &values).await {
             Err(PreviewError::Render(error)) if error.is_unsupported_function() => {
                 let (preview, renderer) =
                     with_krakend::render(self, &flexible, &previewer, &sources)
@@ -144,11 +144,17 @@ impl TemplateRenderRequest<'_> {
     async fn preview(
         &self,
         previewer: &TemplatePreviewer<'_>,
+        values: &BTreeMap<String, String>,
     ) -> Result<TemplatePreview, PreviewError> {
+        // A variable that merely happens to be in the publisher's shell must not decide for a fleet.
+        let is_explicit = previewer
+            .computed_variables()
+            .iter()
+            .all(|name| values.contains_key(*name));
         let renders_once = previewer.knows_all_computed()
             && (previewer.references_are_exact()
                 || previewer.computes_only_with(&self.fleet_values.0)
-                || self.has_teams().await
+                || (is_explicit && self.has_teams().await)
                 || !self.nodes_can_render().await);
         let once = renders_once.then(|| previewer.with_references());
         once.transpose()?

@@ -23,6 +23,15 @@ impl ClusterState {
         self.promotion_rules.get(fleet, &()).map(Arc::as_ref)
     }
 
+    /// The fleet at the start of this one's chain of rules, which is itself if it has no rule.
+    pub fn first_stage<'s>(&'s self, fleet: &'s FleetName) -> &'s FleetName {
+        let mut first = fleet;
+        while let Some(rule) = self.promotion_rule(first) {
+            first = &rule.from;
+        }
+        first
+    }
+
     pub fn fleet_variables(&self, fleet: &FleetName) -> &BTreeMap<String, String> {
         static NONE: BTreeMap<String, String> = BTreeMap::new();
         self.fleet_variables
@@ -144,7 +153,8 @@ impl ClusterState {
                 let fleet = fleet.clone();
                 return Some(SourceRollback { fleet, time_ms });
             }
-            fleet = source.origin.as_ref()?;
+            let of_rule = self.promotion_rule(fleet).map(|rule| &rule.from);
+            fleet = source.origin.as_ref().or(of_rule)?;
         }
         None
     }
@@ -168,6 +178,9 @@ impl ClusterState {
         let own = self.source(fleet, owner, digest);
         if own.is_some_and(|own| own.has_served() && own.rolled_back_ms.is_none()) {
             return Ok(());
+        }
+        if self.fleet(&rule.from).is_none() {
+            return Err(UnprovenSource::NoOrigin);
         }
         match self.source(&rule.from, owner, digest) {
             Some(source) if source.has_served() => rule.check(source, self.decision_time(now)),

@@ -11,7 +11,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::table::{FirstFormat, Record};
-use crate::{ChangeId, Command, Digest, FleetName, Millis, Owner, RecordKey, format_duration};
+use crate::{
+    ChangeId, Command, Digest, FleetName, Millis, Owner, PrefixSet, RecordKey, format_duration,
+};
 
 pub use history::SourceRollback;
 
@@ -59,6 +61,8 @@ pub struct SourceRecord {
     pub is_template: bool,
     /// Only for a team's newest sources. The platform's are in its versions.
     pub document: Option<SourceDocument>,
+    /// The paths that its owner has taken over since it was published. Their endpoints are not its own.
+    pub gained: PrefixSet,
     pub serving_since_ms: Option<Millis>,
     /// The length of its earlier periods of service, or `None` if there was none.
     pub(crate) earlier_service_ms: Option<Millis>,
@@ -101,6 +105,8 @@ pub enum UnprovenSource {
     },
     #[error("this one was replaced there after {}: promote its successor", format_duration(*.served_ms))]
     Replaced { served_ms: Millis },
+    #[error("that fleet does not exist: change the rule with `fleets policy`")]
+    NoOrigin,
 }
 
 impl PromotionCommand {

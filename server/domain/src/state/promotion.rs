@@ -141,6 +141,6 @@ impl ApplyTransaction<'_> {
     pub(super) fn remove_promotion_state(&mut self, fleet: &FleetName) {
         self.state.promotion_rules.remove_fleet(fleet);
         self.state.fleet_variables.remove_fleet(fleet);
-        self.state.sources.remove_fleet(fleet);
+        self.drop_orphaned_sources();
     }
 }

@@ -1,5 +1,7 @@
 //! Finds a person's sessions and tokens, and ends them.
 
+use std::collections::BTreeSet;
+
 use super::{ApplyTransaction, ClusterState};
 use crate::{
     CommandError, CommandOutput, EventKind, Identity, JoinTokenRecord, TokenId, TokenRecord,
@@ -38,13 +40,16 @@ impl ClusterState {
             .filter(|token| self.identity(token.id).belongs_to(person))
     }
 
-    /// A join token records only its creator's name.
-    pub fn join_tokens_by<'s>(
-        &'s self,
-        name: &'s str,
-    ) -> impl Iterator<Item = &'s JoinTokenRecord> {
+    /// The usable join tokens that were made under the person's name, or with one of the person's
+    /// tokens. A join token records only its creator's name.
+    pub fn join_tokens_by(&self, name: &str, person: &Identity) -> Vec<&JoinTokenRecord> {
+        let mut names =
+            BTreeSet::from_iter(self.tokens_of(person).map(|token| token.name.as_str()));
+        names.insert(name);
         self.join_tokens()
-            .filter(move |token| token.created_by == name && token.is_usable(self.meta.time_ms))
+            .filter(|token| names.contains(token.created_by.as_str()))
+            .filter(|token| token.is_usable(self.meta.time_ms))
+            .collect()
     }
 }
 
@@ -69,7 +74,12 @@ impl ApplyTransaction<'_> {
         }
         let mut join_tokens = Vec::new();
         if revokes_tokens {
-            join_tokens.extend(state.join_tokens_by(name).map(|token| token.id));
+            join_tokens.extend(
+                state
+                    .join_tokens_by(name, person)
+                    .iter()
+                    .map(|token| token.id),
+            );
         }
         let count = plural(ended.len() + join_tokens.len(), "token");
         for id in ended {

@@ -239,6 +239,7 @@ impl ApplyTransaction<'_> {
                 }
                 continue;
             }
+            self.note_gained_prefixes(fleet, &owner, gained);
             let publications = self
                 .state
                 .changes_of(fleet, &owner)
@@ -285,8 +286,8 @@ impl ApplyTransaction<'_> {
             self.state.changes.remove(fleet, &id);
         }
         self.state.owners.remove(fleet, &owner);
-        self.remove_sources(fleet, &owner);
         self.state.teams.remove(&(fleet.clone(), name.to_owned()));
+        self.drop_orphaned_sources();
         self.mark_changed(RecordKey::Team(fleet.clone(), name.into()));
         self.end_team_grants(fleet, name);
         let text = format!("{by} removed team {name}");

@@ -1,7 +1,8 @@
 //! Decides which commands the leader rejects while the disks are nearly full, or the state fills the memory.
 
 use krakend_domain::{
-    AccessChange, ChangeCommand, ChangeKind, ClusterState, Command, TeamCommand, UploadChunk,
+    AccessChange, ChangeCommand, ChangeKind, ClusterState, Command, PromotionCommand, TeamCommand,
+    UploadChunk,
 };
 
 use super::{AlarmKind, GroupInner};
@@ -114,6 +115,9 @@ fn adds_content(command: &Command) -> bool {
                 | TeamCommand::RollBack(_)
                 | TeamCommand::Resume(_)
         );
+    }
+    if let Command::Promotion { command, .. } = command.unwrapped() {
+        return matches!(**command, PromotionCommand::CopyFiles { .. });
     }
     command.publication().is_some()
         || command

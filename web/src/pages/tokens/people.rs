@@ -51,7 +51,7 @@ fn sign_out_form(store: AppStore, open: RwSignal<bool>) -> AnyView {
 }
 
 fn describe(result: &SignOut) -> String {
-    let sessions = format::count(result.ended_sessions.into(), "session");
+    let sessions = format::capitalize(&format::count(result.ended_sessions.into(), "session"));
     let mut names = Vec::from_iter(result.tokens.iter().map(|token| token.name.clone()));
     if !result.join_tokens.is_empty() {
         names.push(format::count(result.join_tokens.len() as u64, "join token"));

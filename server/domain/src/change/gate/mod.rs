@@ -90,6 +90,13 @@ impl<'a> Proposal<'a> {
     pub fn decide(&self) -> Result<Decision, CommandError> {
         let is_new = self.stored.is_none();
         self.ensure_current()?;
+        // Its content may serve already, but the fleets after this one depend on its source.
+        if self.request.promoted_from.is_some()
+            && self.is_served
+            && self.state.renames_serving_source(self.fleet, self.request)
+        {
+            self.ensure_proven()?;
+        }
         if is_new && let Some(receipt) = self.repeated() {
             return Ok(Decision::Unchanged(receipt));
         }

@@ -4,7 +4,7 @@ use super::Proposal;
 use crate::{ChangeKind, ChangeRequest, CommandError, UnprovenSource};
 
 impl Proposal<'_> {
-    pub(super) fn ensure_proven(&self) -> Result<(), CommandError> {
+    pub(crate) fn ensure_proven(&self) -> Result<(), CommandError> {
         let Some(rule) = self.state.promotion_rule(self.fleet) else {
             return Ok(());
         };

@@ -6,7 +6,8 @@ use std::cmp::Reverse;
 use crate::state::{ApplyTransaction, ClusterState};
 use crate::{
     Change, ChangeContent, ChangeId, ChangeKind, ChangeRequest, ChangeStatus, Digest, FleetName,
-    Owner, RolloutPhase, RolloutReason, SourceDocument, SourceRecord, Verification,
+    Owner, PrefixSet, Proposal, RolloutPhase, RolloutReason, SourceDocument, SourceRecord,
+    Verification,
 };
 
 /// An owner retains this many sources in each fleet.
@@ -22,7 +23,7 @@ pub(in crate::state) struct RevertedSource {
 
 impl ClusterState {
     /// Whether a request for content that serves already names another source.
-    pub(super) fn renames_serving_source(
+    pub(crate) fn renames_serving_source(
         &self,
         fleet: &FleetName,
         request: &ChangeRequest,
@@ -32,7 +33,9 @@ impl ClusterState {
             return false;
         }
         let serving = self.serving_source(fleet, owner);
-        serving.map(|serving| serving.digest) != request.digests.source
+        serving.is_none_or(|serving| {
+            Some(serving.digest) != request.digests.source || !serving.gained.is_empty()
+        })
     }
 
     fn verification_of(&self, fleet: &FleetName, change: &Change) -> Verification {
@@ -81,6 +84,7 @@ impl ClusterState {
             specs: request.digests.specs,
             is_template: request.digests.is_template,
             document: None,
+            gained: PrefixSet::default(),
             serving_since_ms: None,
             earlier_service_ms: None,
             verification: Verification::default(),
@@ -118,23 +122,24 @@ impl ApplyTransaction<'_> {
         status: &ChangeStatus,
     ) {
         let request = &change.request;
+        if change.status == ChangeStatus::Served && *status != ChangeStatus::Served {
+            // Several sources can have given this content.
+            self.take_back_sources(fleet, change.owner(), |source| source.change == change.id);
+        }
         let Some(mut source) = self.state.source_of_request(fleet, request, change.id) else {
             return;
         };
         if *status == ChangeStatus::Served {
+            source.gained = change.moved.gained.clone();
             let document = change.source.as_ref();
             self.state
                 .describe_source(fleet, &mut source, request, document);
             return self.store_source(fleet, source);
         }
-        let is_taken_back =
-            change.status == ChangeStatus::Served || self.state.is_barred(fleet, change);
-        if is_taken_back {
-            self.reverted_sources.push(RevertedSource {
-                fleet: fleet.clone(),
-                id: (source.owner.clone(), source.digest),
-            });
+        if change.status == ChangeStatus::Served || self.state.is_barred(fleet, change) {
+            let digest = source.digest;
             self.store_source(fleet, source);
+            self.take_back_sources(fleet, change.owner(), |source| source.digest == digest);
         }
     }
 
@@ -146,9 +151,6 @@ impl ApplyTransaction<'_> {
         request: &ChangeRequest,
         content: &ChangeContent,
     ) {
-        if !content.is_served(self.state, fleet) {
-            return;
-        }
         let owner = request.kind.owner();
         let Some(change) = self.state.serving_change(fleet, owner).cloned() else {
             return;
@@ -158,6 +160,7 @@ impl ApplyTransaction<'_> {
         };
         self.state
             .describe_source(fleet, &mut source, request, content.source_document());
+        source.gained = PrefixSet::default();
         let serving = self.state.serving_source(fleet, owner);
         let verification = serving.map(|serving| serving.verification);
         self.begin_service(fleet, source, change.id, verification.unwrap_or_default());
@@ -176,6 +179,8 @@ impl ApplyTransaction<'_> {
                 None => self.end_service(fleet, &source.owner),
             }
         }
+        // A version retains the parts of teams that have been removed.
+        parts.retain(|owner, _| self.state.ensure_owner(fleet, owner).is_ok());
         for (owner, id) in parts {
             let digest = self.state.source_of_part(fleet, &owner, id);
             let Some(source) = digest.and_then(|digest| self.state.source(fleet, &owner, digest))
@@ -192,13 +197,48 @@ impl ApplyTransaction<'_> {
 
     /// Runs last in an entry, because a source that still serves has only lost a change of its values.
     pub(super) fn mark_reverted_sources(&mut self) {
-        let now = self.now;
-        for RevertedSource { fleet, id } in std::mem::take(&mut self.reverted_sources) {
-            self.state.sources.update(&fleet, &id, |source| {
-                if !source.is_serving() {
-                    source.rolled_back_ms = Some(now);
-                }
+        while let Some(RevertedSource { fleet, id }) = self.reverted_sources.pop() {
+            if self
+                .state
+                .sources
+                .get(&fleet, &id)
+                .is_none_or(|source| source.is_serving())
+            {
+                continue;
+            }
+            let now = self.now;
+            self.state
+                .sources
+                .update(&fleet, &id, |source| source.rolled_back_ms = Some(now));
+            let (owner, digest) = id;
+            self.fail_unproven_changes(&owner, digest);
+        }
+    }
+
+    /// Ends the source's pending changes that a rule now refuses, so that no canary carries it on.
+    fn fail_unproven_changes(&mut self, owner: &Owner, digest: Digest) {
+        let fleets = self
+            .state
+            .promotion_rules
+            .iter()
+            .map(|(fleet, ..)| fleet.clone());
+        for fleet in Vec::from_iter(fleets) {
+            let pending = self.state.changes_of(&fleet, owner).filter(|change| {
+                change.status.is_pending() && change.request.digests.source == Some(digest)
             });
+            for change in Vec::from_iter(pending.cloned()) {
+                let Err(refusal) = Proposal::of_stored(self.state, &fleet, &change).ensure_proven()
+                else {
+                    continue;
+                };
+                let reason = refusal.to_string();
+                self.set_change_status(
+                    &fleet,
+                    Change::clone(&change),
+                    ChangeStatus::Failed { reason },
+                );
+                self.leave_rollout(&fleet, &change, "the promotion rule");
+            }
         }
     }
 
@@ -216,7 +256,10 @@ impl ApplyTransaction<'_> {
                 source.earlier_service_ms = None;
                 source.verification = Verification::default();
             } else if source.has_served() {
-                self.take_back_successors(fleet, &source);
+                // A return to an earlier source is a rollback, also if it is published.
+                self.take_back_sources(fleet, &source.owner, |later| {
+                    later.position > source.position
+                });
             }
             source.serving_since_ms = Some(self.now);
             source.position = self.state.next_source_position(fleet, &source.owner);
@@ -239,17 +282,19 @@ impl ApplyTransaction<'_> {
         self.store_source(fleet, ended);
     }
 
-    /// A return to an earlier source is a rollback, also if it is published, as after `git revert`.
-    fn take_back_successors(&mut self, fleet: &FleetName, earlier: &SourceRecord) {
-        let successors = self
-            .state
-            .sources_of(fleet, &earlier.owner)
-            .filter(|source| source.position > earlier.position && source.rolled_back_ms.is_none());
-        for digest in Vec::from_iter(successors.map(|source| source.digest)) {
-            self.reverted_sources.push(RevertedSource {
-                fleet: fleet.clone(),
-                id: (earlier.owner.clone(), digest),
-            });
+    fn take_back_sources(
+        &mut self,
+        fleet: &FleetName,
+        owner: &Owner,
+        is_affected: impl Fn(&SourceRecord) -> bool,
+    ) {
+        for source in self.state.sources_of(fleet, owner) {
+            if source.rolled_back_ms.is_none() && is_affected(source) {
+                self.reverted_sources.push(RevertedSource {
+                    fleet: fleet.clone(),
+                    id: (owner.clone(), source.digest),
+                });
+            }
         }
     }
 
@@ -290,10 +335,47 @@ impl ApplyTransaction<'_> {
         })
     }
 
-    pub(in crate::state) fn remove_sources(&mut self, fleet: &FleetName, owner: &Owner) {
+    pub(in crate::state) fn note_gained_prefixes(
+        &mut self,
+        fleet: &FleetName,
+        owner: &Owner,
+        prefixes: &[&String],
+    ) {
+        if prefixes.is_empty() {
+            return;
+        }
         let sources = self.state.sources_of(fleet, owner);
         for digest in Vec::from_iter(sources.map(|source| source.digest)) {
-            self.state.sources.remove(fleet, &(owner.clone(), digest));
+            self.state
+                .sources
+                .update(fleet, &(owner.clone(), digest), |source| {
+                    source.gained.extend(prefixes.iter().copied());
+                });
+        }
+    }
+
+    /// Drops the sources of removed teams and fleets. One that serves elsewhere retains its origin
+    /// and its rollback, on which that fleet depends, and proves nothing.
+    pub(in crate::state) fn drop_orphaned_sources(&mut self) {
+        let all = self.state.sources.iter();
+        let orphans =
+            all.filter(|(fleet, (owner, _), _)| self.state.ensure_owner(fleet, owner).is_err());
+        let orphans = Vec::from_iter(orphans.map(|(fleet, id, _)| (fleet.clone(), id.clone())));
+        for (fleet, id) in &orphans {
+            self.state.sources.update(fleet, id, |source| {
+                source.serving_since_ms = None;
+                source.earlier_service_ms = None;
+                source.verification = Verification::default();
+                source.document = None;
+                // A later fleet of this name numbers its changes from 1 again.
+                source.change = ChangeId::Team(0);
+            });
+        }
+        for (fleet, id) in &orphans {
+            let (owner, digest) = id;
+            if !self.serves_anywhere(owner, *digest) {
+                self.state.sources.remove(fleet, id);
+            }
         }
     }
 }

@@ -50,17 +50,23 @@ impl ApplyTransaction<'_> {
         let proposal = Proposal::new(self.state, fleet, request, &submitter, content);
         let decision = proposal.decide()?;
         let is_served = proposal.is_served;
+        // A source that has served here is exempt from the promotion rule, so it must pass that first.
+        let names_serving_source = is_served && proposal.ensure_proven().is_ok();
         if let Decision::Unchanged(receipt) = decision {
             if self.state.needs_record_of(fleet, request, content) {
                 self.record_input(fleet, request, receipt);
-                self.rename_serving_source(fleet, request, content);
+                if names_serving_source {
+                    self.rename_serving_source(fleet, request, content);
+                }
             }
             return Ok(receipt);
         }
         let predecessors = Vec::from_iter(proposal.predecessors().into_iter().cloned());
         let authors = proposal.authors();
         self.ensure_content(fleet, request, content, &decision)?;
-        self.rename_serving_source(fleet, request, content);
+        if names_serving_source {
+            self.rename_serving_source(fleet, request, content);
+        }
         if decision == Decision::Withdraw {
             let owner = request.kind.owner();
             let withdrawn = self

@@ -56,9 +56,9 @@ impl From<PromotionError> for ApiError {
             PromotionError::Compose(error) => return error.into(),
             PromotionError::Rejected(error) => return error.into(),
             PromotionError::OtherCommit { .. } | PromotionError::OtherSource(_) => "other-source",
-            PromotionError::RolledBack { .. } | PromotionError::NotServed { .. } => {
-                "unproven-source"
-            }
+            PromotionError::RolledBack { .. }
+            | PromotionError::SourceRolledBack(_)
+            | PromotionError::NotServed { .. } => "unproven-source",
             _ => "not-promotable",
         };
         Self::new(StatusCode::CONFLICT, kind, error.to_string())
@@ -86,6 +86,7 @@ fn read_promotion(
         fleet,
         request,
         expected_source,
+        allow_warnings: body.allow_warnings,
         values: variables::parse(body.variables)?.0,
     };
     Ok((caller, promotion))

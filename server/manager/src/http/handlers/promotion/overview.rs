@@ -73,7 +73,7 @@ impl Overview<'_> {
                 || state.has_teams(fleet)
                 || state.promotion_rule(fleet).is_some()
         }));
-        fleets.sort_by_cached_key(|fleet| self.stage(fleet));
+        fleets.sort_by_cached_key(|fleet| self.route_to(fleet));
         let mut owners: BTreeMap<Owner, BTreeMap<String, api::SourceStatus>> = BTreeMap::new();
         for fleet in &fleets {
             let queue = QueueView::new(state, fleet);
@@ -111,20 +111,18 @@ impl Overview<'_> {
         }
     }
 
-    /// The number of fleets that a source passes before this one.
-    fn stage(&self, fleet: &FleetName) -> usize {
-        let origin_of = |fleet: &&FleetName| {
-            let of_rule = self.state.promotion_rule(fleet).map(|rule| &rule.from);
-            of_rule.or_else(|| {
-                self.state
-                    .serving_sources(fleet)
-                    .find_map(|source| source.origin.as_ref())
-            })
-        };
+    /// The fleets that a source passes, ending with this one. Sorting by it keeps a pipeline together.
+    fn route_to(&self, fleet: &FleetName) -> Vec<FleetName> {
+        let mut route = Vec::new();
+        let mut next = Some(fleet);
         // Without rules, fleets can promote to each other in a circle.
-        std::iter::successors(origin_of(&fleet), origin_of)
-            .take(self.visible.len())
-            .count()
+        while let Some(fleet) = next.filter(|fleet| !route.contains(*fleet)) {
+            route.insert(0, fleet.clone());
+            let of_rule = self.state.promotion_rule(fleet).map(|rule| &rule.from);
+            let mut sources = self.state.serving_sources(fleet);
+            next = of_rule.or_else(|| sources.find_map(|source| source.origin.as_ref()));
+        }
+        route
     }
 
     fn to_api_source(&self, fleet: &FleetName, source: &SourceRecord) -> api::ServingSource {

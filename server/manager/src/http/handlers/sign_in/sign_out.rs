@@ -63,7 +63,8 @@ pub async fn sign_out(write: WriteRequest, body: Bytes) -> Result<Response, ApiE
         ended_sessions: sessions.len() as u32,
         tokens,
         join_tokens: state
-            .join_tokens_by(name)
+            .join_tokens_by(name, &person)
+            .iter()
             .map(|token| token.id.to_string())
             .collect(),
         revoked: request.revoke_tokens,
