@@ -349,6 +349,13 @@ async fn responses_have_an_etag_exactly_where_openapi_documents_one() -> Result<
     group
         .put("/v1/fleets/default/policy/enforcement", &json!({}))
         .await?;
+    group.put("/v1/fleets/staging", &json!({})).await?;
+    group
+        .put(
+            "/v1/fleets/default/policy/promotion",
+            &json!({"from": "staging"}),
+        )
+        .await?;
     let mut tagged = 0;
     for (path, operations) in document["paths"].as_object().context("paths")? {
         let documented = &operations["get"]["responses"]["200"];

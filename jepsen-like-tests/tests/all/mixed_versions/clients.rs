@@ -19,11 +19,16 @@ async fn released_command_lines_list_tokens_with_grants_and_verify_the_audit_tra
             .create_token(json!({"grant": grant, "fleets": ["default"]}))
             .await?;
     }
-    for kind in ["member", "review", "audit"] {
+    group
+        .put(
+            "/v1/fleets/default/teams/orders",
+            &json!({"prefixes": ["/orders"], "hosts": ["orders"]}),
+        )
+        .await?;
+    let member = json!({"kind": "member", "fleets": ["default"], "team": "orders"});
+    for grant in [member, json!({"kind": "review"}), json!({"kind": "audit"})] {
         group
-            .create_token(
-                json!({"grants": [{"kind": kind}, {"kind": "check", "fleets": ["default"]}]}),
-            )
+            .create_token(json!({"grants": [grant, {"kind": "check", "fleets": ["default"]}]}))
             .await?;
     }
     group
