@@ -133,7 +133,7 @@ impl TeamsArgs {
             TeamsCommand::Remove { name } => {
                 delete(client, &team_path(fleet, &name, "")).await?;
                 let text = format!(
-                    "removed team {name}; its endpoints serve until the platform publishes a version without them. Revoke its tokens, which would work for a later team of that name"
+                    "removed team {name}; its endpoints serve until the platform publishes a version without them. Remove its sign-in rules, which would admit people to a later team of that name"
                 );
                 output.print_confirmation("remove-team", &name, &text)
             }

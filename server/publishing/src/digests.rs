@@ -35,10 +35,8 @@ pub fn of_input(text: &[u8]) -> Result<ContentDigests, DocumentError> {
         digests.is_template = true;
         return Ok(digests);
     }
-    // Only the values are left out. Whether `${NAME}` is a reference at all belongs to the source.
-    let has_references = manifest.variables.is_some() && document.to_string().contains("${");
-    if has_references || !manifest.files.is_empty() || !manifest.specs.is_empty() {
-        document[MANIFEST_KEY] = json!([has_references, manifest.files, manifest.specs]);
+    if !manifest.files.is_empty() || !manifest.specs.is_empty() {
+        document[MANIFEST_KEY] = json!([manifest.files, manifest.specs]);
     }
     digests.source = Some(canonical_digest(&document)?);
     Ok(digests)
@@ -97,8 +95,9 @@ mod tests {
 
     #[test]
     fn unused_values_make_no_other_source() {
-        let plain = json!({ "name": "a" });
-        let with_values = json!({ "name": "a", MANIFEST_KEY: { "variables": { "HOST": "h" } } });
+        let plain = json!({ "name": "${UNSET}" });
+        let with_values =
+            json!({ "name": "${UNSET}", MANIFEST_KEY: { "variables": { "HOST": "h" } } });
         assert_eq!(digests(&plain).source, digests(&with_values).source);
     }
 }

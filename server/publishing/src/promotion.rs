@@ -124,7 +124,7 @@ impl Promotion {
             .template(&origin)
             .map_err(|reason| self.template_error(reason))?;
         let mut warnings = Vec::from_iter(self.unknown_source_warning(state));
-        warnings.extend(self.literal_secret_warning(&source));
+        warnings.extend(self.literal_secret_warning(&origin, &source));
         let values = self.target_values(
             state,
             &source,

@@ -1,6 +1,6 @@
-//! The platform's source where teams come, go, or differ between fleets.
+//! Which source an owner serves where teams come, go, wait, or differ between fleets.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use serde_json::json;
 
 use super::{orders, require_specs, spec, start_stages, wait_for_response, write_files};
@@ -61,4 +61,32 @@ async fn the_platform_s_source_has_no_endpoint_that_it_has_not_served_in_the_ori
     wait_for_response(&stages, 1, "/orders/a", 404)
         .await
         .map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_that_waited_behind_the_same_content_is_the_one_that_serves() -> Result<()> {
+    let stages = start_stages(1).await?;
+    let options = "--team orders --fleet staging";
+    stages
+        .run(
+            "fleets policy --fleet staging --canary 1 --verify 10s --when-quiet proceed",
+            0,
+        )
+        .await?;
+    stages.publish(&orders(&["/orders/a"]), options, 0).await?;
+    wait_for_response(&stages, 0, "/orders/a", 200).await?;
+    stages.run("rollout pause --fleet staging", 0).await?;
+    // In staging, `REGION` is 0.
+    let alike = json!({"endpoints": [endpoint("/orders/a", "/orders/0")]});
+    stages.publish(&alike, options, 0).await?;
+    stages.run("rollout resume --fleet staging", 0).await?;
+    stages.run("queue wait 2 --fleet staging", 0).await?;
+    stages
+        .run(
+            "config promote --from staging --to eu --team orders --wait",
+            0,
+        )
+        .await?;
+    ensure!(wait_for_response(&stages, 1, "/orders/a", 200).await?["order_id"] == 0);
+    Ok(())
 }

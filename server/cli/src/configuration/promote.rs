@@ -231,7 +231,11 @@ impl PromoteArgs {
             Some(commit) => format!("commit {commit:.12}"),
             None => "the source".into(),
         };
-        format!("{source} from {} to {}", self.from, self.fleet)
+        let owner = match &self.team {
+            Some(team) => format!("team {team}"),
+            None => "the platform".into(),
+        };
+        format!("{source} of {owner} from {} to {}", self.from, self.fleet)
     }
 
     fn format_changes(&self, diff: &api::ConfigurationDiff) -> Vec<String> {

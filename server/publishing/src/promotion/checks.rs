@@ -3,7 +3,7 @@
 use krakend_document::{endpoint_key, member, route};
 use krakend_domain::{ClusterState, Commit, Owner};
 use krakend_gateway::Finding;
-use krakend_redact::{placeholder, redact_json};
+use krakend_redact::{placeholder, redact_json, without_secrets};
 use serde_json::Value;
 
 use super::{Promotion, PromotionError, ServingSource, warning};
@@ -53,14 +53,27 @@ impl Promotion {
         })
     }
 
-    pub(super) fn literal_secret_warning(&self, source: &ServingSource) -> Option<Finding> {
-        let mut redacted = source.document.clone();
-        redact_json(&mut redacted, &mut |_| placeholder(None));
-        if redacted == source.document {
+    pub(super) fn literal_secret_warning(
+        &self,
+        origin: &FleetComposer,
+        source: &ServingSource,
+    ) -> Option<Finding> {
+        let mut places = Vec::new();
+        if has_json_secret(&source.document) {
+            places.push("the document");
+        }
+        for (name, file) in &source.manifest.files {
+            let content = origin.file_content(file).unwrap_or_default();
+            if has_secret(&content) {
+                places.push(name);
+            }
+        }
+        if places.is_empty() {
             return None;
         }
         let message = format!(
-            "the source has a secret written out, which fleet {} gets too: write ${{secret:NAME}} for one that differs between fleets",
+            "a secret is written out in {}, and fleet {} gets it too: write ${{secret:NAME}} for one that differs between fleets",
+            list_names(places),
             self.fleet
         );
         Some(warning("literal-secret", message))
@@ -150,5 +163,37 @@ impl Promotion {
             self.from
         );
         Some(warning("replaces-own-source", message))
+    }
+}
+
+fn has_json_secret(document: &Value) -> bool {
+    let mut redacted = document.clone();
+    redact_json(&mut redacted, &mut |_| placeholder(None));
+    redacted != *document
+}
+
+fn has_secret(content: &[u8]) -> bool {
+    if let Ok(document) = serde_json::from_slice(content) {
+        return has_json_secret(&document);
+    }
+    std::str::from_utf8(content).is_ok_and(|text| without_secrets(text) != text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn private_keys_are_secrets_and_public_ones_are_not() {
+        let pem =
+            |label: &str| format!("-----BEGIN {label}-----\nMIGHAgEA\n-----END {label}-----\n");
+        assert!(has_secret(pem("EC PRIVATE KEY").as_bytes()));
+        assert!(has_secret(
+            br#"{"keys": [{"kty": "oct", "kid": "a", "k": "c2VjcmV0"}]}"#
+        ));
+        assert!(!has_secret(pem("CERTIFICATE").as_bytes()));
+        assert!(!has_secret(
+            br#"{"keys": [{"kty": "RSA", "kid": "a", "e": "AQAB"}]}"#
+        ));
     }
 }

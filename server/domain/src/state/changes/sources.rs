@@ -5,9 +5,8 @@ use std::cmp::Reverse;
 
 use crate::state::{ApplyTransaction, ClusterState};
 use crate::{
-    Change, ChangeContent, ChangeId, ChangeKind, ChangeRequest, ChangeStatus, Digest, FleetName,
-    Owner, PrefixSet, Proposal, RolloutPhase, RolloutReason, SourceDocument, SourceRecord,
-    Verification,
+    Change, ChangeId, ChangeKind, ChangeRequest, ChangeStatus, Digest, FleetName, Owner, PrefixSet,
+    Proposal, RolloutPhase, RolloutReason, SourceDocument, SourceRecord, Verification,
 };
 
 /// An owner retains this many sources in each fleet.
@@ -130,8 +129,16 @@ impl ApplyTransaction<'_> {
             return;
         };
         if *status == ChangeStatus::Served {
-            source.gained = change.moved.gained.clone();
             let document = change.source.as_ref();
+            // The serving part stays that of the earlier change.
+            if change.repeats.is_some()
+                && Proposal::of_stored(self.state, fleet, change)
+                    .ensure_proven()
+                    .is_ok()
+            {
+                return self.rename_serving_source(fleet, request, document);
+            }
+            source.gained = change.moved.gained.clone();
             self.state
                 .describe_source(fleet, &mut source, request, document);
             return self.store_source(fleet, source);
@@ -149,7 +156,7 @@ impl ApplyTransaction<'_> {
         &mut self,
         fleet: &FleetName,
         request: &ChangeRequest,
-        content: &ChangeContent,
+        document: Option<&SourceDocument>,
     ) {
         let owner = request.kind.owner();
         let Some(change) = self.state.serving_change(fleet, owner).cloned() else {
@@ -159,7 +166,7 @@ impl ApplyTransaction<'_> {
             return;
         };
         self.state
-            .describe_source(fleet, &mut source, request, content.source_document());
+            .describe_source(fleet, &mut source, request, document);
         source.gained = PrefixSet::default();
         let serving = self.state.serving_source(fleet, owner);
         let verification = serving.map(|serving| serving.verification);

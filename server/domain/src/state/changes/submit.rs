@@ -56,7 +56,7 @@ impl ApplyTransaction<'_> {
             if self.state.needs_record_of(fleet, request, content) {
                 self.record_input(fleet, request, receipt);
                 if names_serving_source {
-                    self.rename_serving_source(fleet, request, content);
+                    self.rename_serving_source(fleet, request, content.source_document());
                 }
             }
             return Ok(receipt);
@@ -65,7 +65,7 @@ impl ApplyTransaction<'_> {
         let authors = proposal.authors();
         self.ensure_content(fleet, request, content, &decision)?;
         if names_serving_source {
-            self.rename_serving_source(fleet, request, content);
+            self.rename_serving_source(fleet, request, content.source_document());
         }
         if decision == Decision::Withdraw {
             let owner = request.kind.owner();

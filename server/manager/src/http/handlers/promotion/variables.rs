@@ -42,6 +42,11 @@ pub fn parse(variables: BTreeMap<String, String>) -> Result<FleetVariables, ApiE
                 "{name:.140?} cannot name a variable: use up to {MAX_NAME_BYTES} letters, digits, `_`, `-` and `.`, beginning with a letter or `_`, and neither KRAKEND_NODE_ nor KRAKEND_CM_"
             )));
         }
+        if value.starts_with("${env:") || value.starts_with("${file:") {
+            return Err(invalid(format!(
+                "{name} is a reference, but `apply` resolves those only in secrets: write the value itself"
+            )));
+        }
         if is_secret_value(name, value) || without_secrets(value) != *value {
             return Err(invalid(format!(
                 "{name} looks like a secret, and every viewer can read a fleet's variables: write ${{secret:{name}}}, and set it on the nodes"
@@ -118,6 +123,7 @@ mod tests {
         assert!(is_accepted("DEBUG", ""));
         assert!(!is_accepted("DB_PASSWORD", "hunter22"));
         assert!(!is_accepted("REDIS", "redis://app:hunter22@redis"));
+        assert!(!is_accepted("HOST", "${env:HOST}"));
         assert!(!is_accepted("A B", "1"));
         assert!(!is_accepted("KRAKEND_NODE_SEED", "1"));
         assert!(!is_accepted("LONG", &"a".repeat(MAX_TOTAL_BYTES)));
