@@ -113,9 +113,9 @@ pub use policy::{
 };
 pub use problem::{PROBLEM_CONTENT_TYPE, Problem};
 pub use promotion::{
-    FleetVariables, OwnerSources, Promoted, PromotionPreview, PromotionReadiness, PromotionRequest,
-    PromotionRule, PromotionStatus, ServingSource, SourceFleet, SourceOverview, SourceStatus,
-    Verification,
+    FleetVariables, OwnerSources, PromotionPreview, PromotionReadiness, PromotionReceipt,
+    PromotionRequest, PromotionRule, PromotionStatus, ServingSource, SourceFleet, SourceOverview,
+    SourceStatus, Verification,
 };
 pub use request_sample::{
     BackendCall, BackendFailure, BackendFailureReport, GatewayRejection, RejectedRequests,

@@ -59,7 +59,7 @@ pub struct PromotionRequest {
 /// The result of a promotion.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct Promoted {
+pub struct PromotionReceipt {
     /// The new change, or the earlier one that has this content. Null if that is no longer retained.
     pub change: Option<Change>,
     pub unchanged: bool,
@@ -68,7 +68,7 @@ pub struct Promoted {
     pub summary: Vec<FindingSummary>,
 }
 
-/// What a promotion would do now.
+/// The predicted result of a promotion.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct PromotionPreview {

@@ -117,7 +117,7 @@ impl PromoteArgs {
             }
         }
         let response = client.request(self.request("/promotions", &body, &parameters)?);
-        let promoted: api::Promoted = serde_json::from_slice(&response.await?)?;
+        let promoted: api::PromotionReceipt = serde_json::from_slice(&response.await?)?;
         output.print(&promoted, |promoted| {
             self.format_promoted(promoted, &preview)
         })?;
@@ -194,7 +194,7 @@ impl PromoteArgs {
     async fn wait(
         &self,
         client: &ApiClient,
-        promoted: &api::Promoted,
+        promoted: &api::PromotionReceipt,
         deadline: WaitDeadline,
         output: OutputFormat,
     ) -> anyhow::Result<()> {
@@ -261,7 +261,11 @@ impl PromoteArgs {
         lines.join("\n")
     }
 
-    fn format_promoted(&self, promoted: &api::Promoted, preview: &api::PromotionPreview) -> String {
+    fn format_promoted(
+        &self,
+        promoted: &api::PromotionReceipt,
+        preview: &api::PromotionPreview,
+    ) -> String {
         let status = match &promoted.change {
             Some(change) => status_line(change),
             None => format!("fleet {} serves this source", self.fleet),

@@ -7,7 +7,7 @@ use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt};
 use crate::pure::{draft_review, format, requirement::Requirement, route};
 use crate::ui::button::{ActionButton, confirm_with_options};
 use gloo_net::http::Method;
-use krakend_api::{Permission, Promoted, PromotionPreview, PromotionRequest};
+use krakend_api::{Permission, PromotionPreview, PromotionReceipt, PromotionRequest};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 use serde_json::json;
@@ -102,7 +102,7 @@ fn promote_action(store: AppStore, path: String, request: &PromotionRequest) -> 
         let body = body.clone();
         Box::pin(async move {
             let response = api::write(Method::POST, &url, Some(&body), &[]).await?;
-            let promoted: Promoted = api::parse(&response)?;
+            let promoted: PromotionReceipt = api::parse(&response)?;
             Ok(match promoted.change.filter(|_| !promoted.unchanged) {
                 Some(change) => format!("{}.", format::capitalize(&change.description)),
                 None => "The fleet has this source already.".to_owned(),

@@ -138,7 +138,7 @@ async fn prepare(
     operation_id = "promote_source",
     params(common::Fleet, ChangeQuery, RolloutOptionsQuery, JudgeOptionsQuery, common::Write),
     request_body(content = api::PromotionRequest),
-    responses((status = 201, body = api::Promoted), (status = 410), (status = 500)),
+    responses((status = 201, body = api::PromotionReceipt), (status = 410), (status = 500)),
 )]
 pub async fn promote(
     State(api): State<Arc<ApiContext>>,
@@ -174,7 +174,7 @@ pub async fn promote(
         _ => receipt.change.change,
     };
     let warnings = to_api_report(&receipt.warnings);
-    let body = api::Promoted {
+    let body = api::PromotionReceipt {
         change: id.and_then(|id| find_change(&state, &fleet, id).ok()),
         unchanged: receipt.change.effect != ChangeEffect::Created,
         warnings: warnings.findings,
