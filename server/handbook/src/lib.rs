@@ -8,11 +8,13 @@ mod search;
 mod source;
 #[cfg(test)]
 mod tests;
+mod words;
 
 use std::{borrow::Cow, sync::LazyLock};
 
 use navigation::Navigation;
 use page::Page;
+use search::SearchIndex;
 pub use source::{HANDBOOK_DIR, SourceFile, source_files};
 
 /// The path below which a manager serves the handbook.
@@ -36,6 +38,7 @@ pub enum HandbookResponse {
 struct Handbook {
     pages: Vec<Page>,
     navigation: Navigation,
+    index: SearchIndex,
 }
 
 /// The address of the runbook for a kind of incident. It stays valid when the runbook moves, because
@@ -72,15 +75,17 @@ fn html(page: String) -> HandbookResponse {
 impl Handbook {
     fn render() -> Self {
         let sources = source_files().iter();
+        let pages: Vec<_> = sources.filter_map(Page::render).collect();
         Self {
-            pages: sources.filter_map(Page::render).collect(),
+            index: SearchIndex::new(&pages),
+            pages,
             navigation: Navigation::from_index(),
         }
     }
 
     fn respond(&self, url: &str, path: &str, query: &str) -> HandbookResponse {
         if path == "/search" {
-            let results = search::search(&self.pages, query);
+            let results = self.index.search(&self.pages, query);
             return html(layout::search_page(&self.navigation, query, &results));
         }
         if let Some(page) = self.pages.iter().find(|page| page.url == url) {

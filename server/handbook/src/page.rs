@@ -49,7 +49,7 @@ impl Page {
         html::push_html(&mut html, for_the_web(source, events).into_iter());
         Some(Self {
             url: source.url(),
-            html,
+            html: with_focusable_blocks(&html),
             sections,
         })
     }
@@ -61,6 +61,13 @@ impl Page {
     pub fn has_anchor(&self, anchor: &str) -> bool {
         self.sections.iter().any(|section| section.anchor == anchor)
     }
+}
+
+/// Code blocks and tables scroll sideways, which a keyboard can do only if they take the focus.
+/// The renderer escapes `<` in text, so only its own tags match.
+fn with_focusable_blocks(html: &str) -> String {
+    html.replace("<pre>", r#"<pre tabindex="0">"#)
+        .replace("<table>", r#"<table tabindex="0">"#)
 }
 
 fn split_into_sections(events: &[Event<'_>]) -> Vec<Section> {

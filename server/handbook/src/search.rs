@@ -1,6 +1,11 @@
 //! Finds the sections that have the words of a query.
 
-use crate::page::{Page, Section};
+use std::collections::{BTreeMap, HashMap};
+
+use crate::{
+    page::{Page, Section},
+    words,
+};
 
 /// The search needs no token, so its work is bounded.
 const MAX_TERMS: usize = 8;
@@ -8,24 +13,14 @@ const MAX_RESULTS: usize = 30;
 const MAX_RESULTS_PER_PAGE: usize = 2;
 const EXCERPT_WORDS: usize = 32;
 const WORDS_BEFORE_MATCH: usize = 8;
-const STOP_WORDS: [&str; 14] = [
-    "a", "an", "do", "does", "for", "how", "i", "in", "is", "my", "of", "the", "to", "what",
-];
-
-/// Spellings that mean the same, each with the one that is searched.
-const SPELLINGS: [(&str, &str); 11] = [
-    ("_", "-"),
-    ("licence", "license"),
-    ("roll back", "rollback"),
-    ("rolled back", "rollback"),
-    ("rolls back", "rollback"),
-    ("roll out", "rollout"),
-    ("back up", "backup"),
-    ("sign in", "sign-in"),
-    ("log in", "sign-in"),
-    ("login", "sign-in"),
-    ("k8s", "kubernetes"),
-];
+const STOP_WORDS: &str = "a an do does for how i in is my of the to what";
+/// Shorter terms are probably abbreviations, which must not match the start of another word.
+const MIN_PREFIX_LETTERS: usize = 4;
+/// A term in the page's title or the section's heading counts as this many in the text.
+const HEADING_FREQUENCY: usize = 4;
+const MAX_TEXT_FREQUENCY: usize = 3;
+/// Most searches are for a task.
+const GUIDE_FACTOR: f64 = 1.2;
 
 pub struct SearchResult<'a> {
     pub page: &'a Page,
@@ -38,106 +33,136 @@ pub struct ExcerptWord<'a> {
     pub is_match: bool,
 }
 
+/// The position of a section among the indexed pages.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct SectionId {
+    page: usize,
+    section: usize,
+}
+
+/// How often each section has one term.
+type TermFrequencies = BTreeMap<SectionId, usize>;
+
+/// An inverted index of the pages' sections.
+#[derive(Default)]
+pub struct SearchIndex {
+    terms: BTreeMap<String, TermFrequencies>,
+    section_count: usize,
+}
+
 /// A word of the query.
-struct SearchTerm<'a> {
-    stem: &'a str,
-    /// The inverse document frequency: a word that few sections have counts more.
-    weight: f64,
+struct SearchTerm {
+    stem: String,
+    /// Whether no page has the whole word, so that it is taken as one that is not typed out.
+    is_prefix: bool,
 }
 
-/// A section in the spelling that is searched.
-struct SearchedSection<'a> {
-    page: &'a Page,
-    section: &'a Section,
-    title: String,
-    heading: String,
-    text: String,
+impl SearchTerm {
+    fn matches(&self, term: &str) -> bool {
+        term == self.stem || (self.is_prefix && term.starts_with(&self.stem))
+    }
 }
 
-/// The best results first.
-pub fn search<'a>(pages: &'a [Page], query: &str) -> Vec<SearchResult<'a>> {
-    let query = normalise(query);
-    let words = query.split_whitespace().map(stem);
-    let terms: Vec<_> = words
-        .filter(|word| !word.is_empty() && !STOP_WORDS.contains(word))
-        .take(MAX_TERMS)
-        .collect();
-    let sections: Vec<_> = pages.iter().flat_map(searched_sections).collect();
-    let weighted: Vec<_> = terms.iter().map(|stem| weigh(stem, &sections)).collect();
-    let scored = sections
-        .iter()
-        .map(|found| (score(found, &weighted), found));
-    let mut ranked: Vec<_> = scored.filter(|(score, _)| *score > 0.0).collect();
-    ranked.sort_by(|(first, _), (second, _)| second.total_cmp(first));
-    let mut results: Vec<SearchResult<'_>> = Vec::new();
-    for (_, found) in ranked {
-        let of_page = results
-            .iter()
-            .filter(|result| result.page.url == found.page.url);
-        if of_page.count() < MAX_RESULTS_PER_PAGE && results.len() < MAX_RESULTS {
-            results.push(SearchResult {
-                page: found.page,
-                section: found.section,
-                excerpt: excerpt(&found.section.text, &terms),
-            });
+impl SearchIndex {
+    pub fn new(pages: &[Page]) -> Self {
+        let mut index = Self::default();
+        for (page_position, page) in pages.iter().enumerate() {
+            for (section_position, section) in page.sections.iter().enumerate() {
+                let id = SectionId {
+                    page: page_position,
+                    section: section_position,
+                };
+                for (term, frequency) in count_terms(page, section) {
+                    index.terms.entry(term).or_default().insert(id, frequency);
+                }
+                index.section_count += 1;
+            }
+        }
+        index
+    }
+
+    /// Searches the `pages` from which the index was built. The best results come first.
+    pub fn search<'a>(&self, pages: &'a [Page], query: &str) -> Vec<SearchResult<'a>> {
+        let terms = self.parse_query(query);
+        let mut results: Vec<SearchResult<'_>> = Vec::new();
+        for id in self.rank(pages, &terms) {
+            let page = &pages[id.page];
+            let section = &page.sections[id.section];
+            let of_page = results.iter().filter(|result| result.page.url == page.url);
+            if of_page.count() < MAX_RESULTS_PER_PAGE && results.len() < MAX_RESULTS {
+                results.push(SearchResult {
+                    page,
+                    section,
+                    excerpt: excerpt(&section.text, &terms),
+                });
+            }
+        }
+        results
+    }
+
+    fn parse_query(&self, query: &str) -> Vec<SearchTerm> {
+        let stop_words = words::terms(STOP_WORDS);
+        words::terms(query)
+            .into_iter()
+            .filter(|stem| !stop_words.contains(stem))
+            .take(MAX_TERMS)
+            .map(|stem| SearchTerm {
+                is_prefix: stem.len() >= MIN_PREFIX_LETTERS && !self.terms.contains_key(&stem),
+                stem,
+            })
+            .collect()
+    }
+
+    /// As in BM25, a term that few sections have counts more, and repetitions count less and less,
+    /// so that a section with more of the terms wins.
+    fn rank(&self, pages: &[Page], terms: &[SearchTerm]) -> Vec<SectionId> {
+        let mut scores: BTreeMap<SectionId, f64> = BTreeMap::new();
+        for term in terms {
+            let frequencies = self.frequencies(term);
+            let weight = (1.0 + self.section_count as f64 / (1 + frequencies.len()) as f64).ln();
+            for (id, frequency) in frequencies {
+                let is_guide = pages[id.page].url.contains("/guides/");
+                let factor = if is_guide { GUIDE_FACTOR } else { 1.0 };
+                let frequency = frequency as f64;
+                *scores.entry(id).or_default() += factor * weight * frequency / (frequency + 2.0);
+            }
+        }
+        let mut ranked: Vec<_> = scores.keys().copied().collect();
+        ranked.sort_by(|first, second| scores[second].total_cmp(&scores[first]));
+        ranked
+    }
+
+    fn frequencies(&self, term: &SearchTerm) -> TermFrequencies {
+        let candidates = self.terms.range(term.stem.clone()..);
+        let matching = candidates.take_while(|(candidate, _)| term.matches(candidate));
+        let mut highest = TermFrequencies::new();
+        for (id, frequency) in matching.flat_map(|(_, frequencies)| frequencies) {
+            let entry = highest.entry(*id).or_default();
+            *entry = (*entry).max(*frequency);
+        }
+        highest
+    }
+}
+
+fn count_terms(page: &Page, section: &Section) -> HashMap<String, usize> {
+    let mut frequencies: HashMap<String, usize> = HashMap::new();
+    for term in words::terms(&section.text) {
+        let frequency = frequencies.entry(term).or_default();
+        *frequency = (*frequency + 1).min(MAX_TEXT_FREQUENCY);
+    }
+    for heading in [page.title(), &section.heading] {
+        for term in words::terms(heading) {
+            *frequencies.entry(term).or_default() += HEADING_FREQUENCY;
         }
     }
-    results
+    frequencies
 }
 
-fn searched_sections(page: &Page) -> impl Iterator<Item = SearchedSection<'_>> {
-    page.sections.iter().map(move |section| SearchedSection {
-        page,
-        section,
-        title: normalise(page.title()),
-        heading: normalise(&section.heading),
-        text: normalise(&section.text),
-    })
-}
-
-fn weigh<'a>(stem: &'a str, sections: &[SearchedSection<'_>]) -> SearchTerm<'a> {
-    let containing = sections
-        .iter()
-        .filter(|section| section.text.contains(stem));
-    let weight = (1.0 + sections.len() as f64 / (1 + containing.count()) as f64).ln();
-    SearchTerm { stem, weight }
-}
-
-fn normalise(text: &str) -> String {
-    let mut text = text.to_lowercase();
-    for (spelling, usual) in SPELLINGS {
-        if text.contains(spelling) {
-            text = text.replace(spelling, usual);
-        }
-    }
-    text
-}
-
-/// Terms match within words, so a word without its ending also finds its other forms.
-fn stem(word: &str) -> &str {
-    let word = word.trim_matches(|letter: char| !letter.is_alphanumeric());
-    let stems = ["ing", "ed", "es", "e", "s"].map(|ending| word.strip_suffix(ending));
-    let stem = stems.into_iter().flatten().find(|stem| stem.len() >= 4);
-    stem.unwrap_or(word)
-}
-
-/// Repetitions count less and less, as in BM25, so that a section with more of the terms wins.
-fn score(section: &SearchedSection<'_>, terms: &[SearchTerm<'_>]) -> f64 {
-    let scores = terms.iter().map(|term| {
-        let frequency = 4 * usize::from(section.title.contains(term.stem))
-            + 4 * usize::from(section.heading.contains(term.stem))
-            + section.text.matches(term.stem).take(3).count();
-        term.weight * frequency as f64 / (frequency as f64 + 2.0)
-    });
-    // Most searches are for a task.
-    let is_guide = section.page.url.contains("/guides/");
-    scores.sum::<f64>() * if is_guide { 1.2 } else { 1.0 }
-}
-
-fn excerpt<'a>(text: &'a str, terms: &[&str]) -> Vec<ExcerptWord<'a>> {
+fn excerpt<'a>(text: &'a str, terms: &[SearchTerm]) -> Vec<ExcerptWord<'a>> {
     let words = text.split_whitespace().map(|text| {
-        let normalised = normalise(text);
-        let is_match = terms.iter().any(|term| normalised.contains(term));
+        let is_match = words::terms(text)
+            .iter()
+            .any(|found| terms.iter().any(|term| term.matches(found)));
         ExcerptWord { text, is_match }
     });
     let first_match = words.clone().position(|word| word.is_match).unwrap_or(0);

@@ -19,6 +19,17 @@ fn get(url: &str, query: &str) -> String {
     }
 }
 
+fn search(query: &str) -> Vec<search::SearchResult<'static>> {
+    HANDBOOK.index.search(&HANDBOOK.pages, query)
+}
+
+/// The words that the results of `query` highlight, in lower case.
+fn highlighted_words(query: &str) -> Vec<String> {
+    let words = search(query).into_iter().flat_map(|result| result.excerpt);
+    let matches = words.filter(|word| word.is_match);
+    matches.map(|word| word.text.to_lowercase()).collect()
+}
+
 fn links(markdown: &str) -> Vec<String> {
     let links = page::parse(markdown).filter_map(|event| match event {
         Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }) => {
@@ -148,7 +159,7 @@ fn a_task_in_a_reader_s_words_finds_its_guide_among_the_first_three_results() {
         ("how do I roll back a bad config?", "/docs/guides/roll-back"),
         ("private registry", "/docs/guides/kubernetes-platforms"),
     ] {
-        let results = search::search(&HANDBOOK.pages, query);
+        let results = search(query);
         let best: Vec<_> = results
             .iter()
             .take(3)
@@ -156,7 +167,92 @@ fn a_task_in_a_reader_s_words_finds_its_guide_among_the_first_three_results() {
             .collect();
         assert!(best.contains(&url), "{query}: {best:?}");
     }
-    assert!(search::search(&HANDBOOK.pages, " ").is_empty());
+    assert!(search(" ").is_empty());
+}
+
+#[test]
+fn a_term_that_operators_type_finds_its_page_first() {
+    let mut wrong = Vec::new();
+    for (query, page) in [
+        ("SSO", "guides/sign-in"),
+        ("OIDC", "guides/sign-in"),
+        ("single sign-on", "guides/sign-in"),
+        ("SLO", "guides/objectives"),
+        ("SLOs", "guides/objectives"),
+        ("RBAC", "guides/api-tokens"),
+        ("JWT", "guides/jwt"),
+        ("JWKS", "guides/jwt"),
+        ("CORS", "guides/jwt"),
+        ("502", "guides/find-cause"),
+        ("504", "guides/find-cause"),
+        ("429", "guides/rate-limits"),
+        ("mTLS", "guides/gateway-tls"),
+        ("HTTPS", "guides/https"),
+        ("cache", "guides/cache"),
+        ("caching", "guides/cache"),
+        ("circuit breaker", "guides/circuit-breaker"),
+        ("HA", "concepts/availability"),
+        ("backup", "guides/back-up"),
+        ("restore a backup", "guides/restore"),
+        ("canary", "guides/canary"),
+        ("canaries", "guides/canary"),
+        ("webhook", "guides/notifications"),
+        ("PagerDuty", "guides/notifications"),
+        ("rate limit", "guides/rate-limits"),
+        ("API key", "guides/api-keys"),
+        ("failover", "guides/failover"),
+        ("upgrade", "guides/upgrade"),
+        ("k8s", "guides/kubernetes"),
+        ("websoc", "guides/websockets"),
+    ] {
+        let first = search(query).first().map(|result| result.page.url.clone());
+        if first != Some(format!("{ROOT_URL}/{page}")) {
+            wrong.push(format!("{query}: {first:?}"));
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn an_abbreviation_matches_no_part_of_another_word() {
+    for (query, other_word) in [("SSO", "predecessors"), ("SLO", "slow"), ("HA", "has")] {
+        let words = highlighted_words(query);
+        assert!(!words.is_empty(), "{query}");
+        assert!(
+            !words.iter().any(|word| word.contains(other_word)),
+            "{query}: {words:?}"
+        );
+    }
+    // No page has this abbreviation, but several have `Slack` and `slash`.
+    assert!(search("SLA").is_empty());
+}
+
+#[test]
+fn the_forms_of_a_word_are_one_term() {
+    for (first, second) in [
+        ("policies", "policy"),
+        ("cookies", "cookie"),
+        ("statuses", "status"),
+        ("Rotating keys", "rotate key"),
+        ("rolled back", "rollbacks"),
+        ("log in", "sign-in"),
+        ("licences", "license"),
+        ("data_dir", "--data-dir"),
+    ] {
+        assert_eq!(words::terms(first), words::terms(second));
+    }
+    assert_eq!(words::terms("catalog in"), ["catalog", "in"]);
+}
+
+#[test]
+fn code_blocks_and_tables_take_the_focus_so_that_a_keyboard_can_scroll_them() {
+    for tag in ["pre", "table"] {
+        let pages = HANDBOOK.pages.iter();
+        let html: String = pages.map(|page| page.html.as_str()).collect();
+        let focusable = html.matches(&format!(r#"<{tag} tabindex="0">"#)).count();
+        assert!(focusable > 0, "{tag}");
+        assert_eq!(focusable, html.matches(&format!("<{tag}")).count(), "{tag}");
+    }
 }
 
 #[test]
