@@ -439,10 +439,10 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_joins_by_the_steps_of_the_readme() {
+    fn a_machine_joins_by_the_steps_of_the_guide() {
         let commands = join_commands(None).replace("<manager>", "manager-1.example.org");
-        let readme = include_str!("../../../README.md").replace("\n    ", "\n");
-        assert!(readme.contains(&commands), "{commands}");
+        let guide = include_str!("../../../deploy/handbook/guides/add-node.md");
+        assert!(guide.contains(&commands), "{commands}");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Tests the README's installation from Debian packages on two machines with systemd, alongside KrakenD's own package.
+//! Tests the handbook's installation from Debian packages on two machines with systemd, alongside KrakenD's own package.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -13,6 +13,7 @@ use super::shell::{ensure_documented, retry, sh};
 use super::{http, script_path};
 use crate::run::{self, TempDir};
 
+const GUIDES: &str = "deploy/handbook/guides";
 const GATEWAY: &str = "10.56.0.2:8080";
 /// Proxies to the node's own liveness probe, so that it needs no backend.
 const CONFIG: &str = r#"{"version": 3, "endpoints": [{"endpoint": "/alive", "output_encoding": "no-op",
@@ -45,10 +46,10 @@ impl SystemdMachine {
         )
     }
 
-    /// Runs a command line of the README.
-    fn run_readme_command(self, line: &str) -> Result<String> {
+    /// Runs a command line of the guides.
+    fn run_guide_command(self, line: &str) -> Result<String> {
         let architecture = sh("dpkg --print-architecture")?;
-        self.sh(&ensure_documented("README.md", line)?.replace("amd64", &architecture))
+        self.sh(&ensure_documented(GUIDES, line)?.replace("amd64", &architecture))
     }
 }
 
@@ -138,12 +139,11 @@ fn scenario(report: &mut ScenarioReport) -> Result<()> {
     report.step(
         "a manager makes a join token right after its installation",
         || {
-            MANAGER.run_readme_command(
+            MANAGER.run_guide_command(
                 "sudo apt install ./krakend-cluster-manager_0.4.0-1_amd64.deb",
             )?;
-            MANAGER.run_readme_command(
-                "sudo krakend-cluster-manager token create-join > join-token",
-            )?;
+            MANAGER
+                .run_guide_command("sudo krakend-cluster-manager token create-join > join-token")?;
             let [from, to] = [MANAGER, NODE].map(|machine| machine.root().join("srv/join-token"));
             Ok(std::fs::rename(from, to)?)
         },
@@ -152,18 +152,18 @@ fn scenario(report: &mut ScenarioReport) -> Result<()> {
         "a node installs beside KrakenD's package, joins and serves",
         || {
             NODE.sh("apt install ./krakend.deb")?;
-            NODE.run_readme_command("sudo apt install ./krakend-node_0.4.0-1_amd64.deb")?;
-            NODE.run_readme_command(
+            NODE.run_guide_command("sudo apt install ./krakend-node_0.4.0-1_amd64.deb")?;
+            NODE.run_guide_command(
                 "sudo install -D -m 600 -o krakend join-token /etc/krakend/join-token",
             )?;
-            NODE.run_readme_command(
+            NODE.run_guide_command(
                 "echo 'seed: manager-1.example.org:7000' | sudo tee -a /etc/krakend/service.yml",
             )?;
             // The stub KrakenD package cannot serve traffic, so use the embedded gateway.
             NODE.sh("echo 'gateway: embedded' >> /etc/krakend/service.yml")?;
-            NODE.run_readme_command("sudo systemctl enable --now krakend-node")?;
+            NODE.run_guide_command("sudo systemctl enable --now krakend-node")?;
             MANAGER
-                .run_readme_command("sudo krakend-cluster-manager config publish krakend.json")?;
+                .run_guide_command("sudo krakend-cluster-manager config publish krakend.json")?;
             retry(60, || http::get(gateway, "/alive")).map(drop)
         },
     )?;
