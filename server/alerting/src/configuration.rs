@@ -68,6 +68,11 @@ impl BackendOutline {
         }
     }
 
+    /// Whether the series with these names may count this backend's calls.
+    pub fn is_counted_as(&self, host: &str, url_pattern: &str) -> bool {
+        self.matches(host, &pattern_key(url_pattern))
+    }
+
     /// Whether a series with this host and [`pattern_key`] may count this backend's calls.
     pub(crate) fn matches(&self, host: &str, key: &str) -> bool {
         let is_unknown = self.hosts.is_empty() || host.starts_with('(');

@@ -30,6 +30,15 @@ pub struct ApiKeyRotationRequest {
     pub ttl_s: Option<u64>,
 }
 
+/// Body of `PUT /v1/fleets/{fleet}/api-keys/{name}/roles`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ApiKeyRolesRequest {
+    /// They replace all of the key's roles.
+    pub roles: Vec<String>,
+}
+
 /// One key of an import. Give either `key` or `sha256`.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -104,13 +113,21 @@ pub struct ApiKey {
     /// The requests that got a status of 400 or above.
     pub errors: u64,
     pub last_used_at: Option<String>,
+    /// The requests of all keys with this name since the list's `recent_since`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub recent: Option<crate::UsageCounts>,
 }
 
-/// Response of `GET /v1/fleets/{fleet}/api-keys`, sorted by name.
+/// Response of `GET /v1/fleets/{fleet}/api-keys`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ApiKeyList {
     pub api_keys: Vec<ApiKey>,
+    /// The start of the keys' `recent` counts. Absent unless the request has `order` or a period.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub recent_since: Option<String>,
     /// Pass as `cursor` for the next page; absent on the last.
     pub next_cursor: Option<String>,
 }

@@ -96,6 +96,10 @@ pub struct RemovedEndpoint {
     pub endpoint: String,
     /// Its requests in the last day.
     pub requests: u64,
+    /// The API keys that call it. Absent for a token that may not read them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub callers: Option<crate::EndpointCallers>,
 }
 
 /// The checks and limits in an endpoint's own settings.

@@ -226,6 +226,10 @@ pub struct ConfigurationChange {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub protection: Option<crate::EndpointProtection>,
+    /// The API keys that call an endpoint that an unpublished or pending change removes. Absent for a token that may not read them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub callers: Option<crate::EndpointCallers>,
 }
 
 /// How something differs.

@@ -12,6 +12,7 @@ mod bundle_files;
 mod change;
 mod clock;
 mod configuration;
+mod endpoint;
 mod event;
 mod feature_level;
 mod fleet;
@@ -21,6 +22,7 @@ mod incident;
 mod installation;
 mod join_token;
 mod judge;
+mod key_usage;
 mod keyring;
 mod license;
 mod manager;
@@ -49,9 +51,9 @@ mod trial;
 
 pub use access::{
     AccessPendingNode, AccessPendingReason, AccessRevision, AccessStatus, ApiKey,
-    ApiKeyImportRequest, ApiKeyImportResult, ApiKeyList, ApiKeyRequest, ApiKeyRotationRequest,
-    ApiKeyStatus, ImportedApiKey, LimitedClient, LimitedClientReport, NewApiKey, NewRevocation,
-    Revocation, RevocationList, RevocationRequest,
+    ApiKeyImportRequest, ApiKeyImportResult, ApiKeyList, ApiKeyRequest, ApiKeyRolesRequest,
+    ApiKeyRotationRequest, ApiKeyStatus, ImportedApiKey, LimitedClient, LimitedClientReport,
+    NewApiKey, NewRevocation, Revocation, RevocationList, RevocationRequest,
 };
 pub use audit::{
     AuditActor, AuditFeed, AuditGap, AuditList, AuditRecord, AuditVerification, ServedChange,
@@ -68,6 +70,7 @@ pub use configuration::{
     FindingSummary, Published, RollbackRequest, RolloutProgress, Version, VersionList,
     VersionStatus, VersionSummary,
 };
+pub use endpoint::{Endpoint, EndpointBackend, EndpointChange, EndpointDetails, EndpointList};
 pub use event::{Event, EventKind, EventList};
 pub use feature_level::{FeatureLevel, FeatureLevelRaised, ManagerFeatureLevel};
 pub use fleet::{Fleet, FleetList, LiveNode, LiveNodeCounts};
@@ -86,6 +89,10 @@ pub use join_token::{JoinRole, JoinToken, JoinTokenList, NewJoinToken};
 pub use judge::{
     Consequence, DeclarableChange, DeclarationRule, ExternalCheck, ExternalCheckRequest, FileDiff,
     JudgeSettings, RolloutNote,
+};
+pub use key_usage::{
+    ApiKeyUsage, DailyUsage, EndpointCaller, EndpointCallers, KeyEndpointUsage, USAGE_SINCE_HEADER,
+    UsageCounts,
 };
 pub use keyring::{GossipKey, GossipKeyInUse, GossipKeyInstalled, GossipKeyRemoved, KeyringStatus};
 pub use license::{License, LicenseCheck, LicenseState};

@@ -70,6 +70,9 @@ pub enum OperatorCommand {
         #[command(flatten)]
         of: rollout::RolloutProgressArgs,
     },
+    /// List a fleet's endpoints, or show who owns, calls and changed one
+    #[command(subcommand)]
+    Endpoints(crate::endpoints::EndpointsCommand),
     /// Give teams their part of a fleet's endpoints
     #[command(alias = "team")]
     Teams(TeamsArgs),
@@ -96,7 +99,7 @@ pub enum OperatorCommand {
         #[command(subcommand)]
         command: Option<SilencesCommand>,
     },
-    /// Create, rotate or revoke the keys of a fleet's clients
+    /// Manage the keys of a fleet's clients, and show their usage
     #[command(subcommand, alias = "api-key")]
     ApiKeys(ApiKeysCommand),
     /// Reject clients' tokens before they expire
@@ -220,6 +223,7 @@ async fn dispatch(
     match command {
         OperatorCommand::Login(login) => login.run(options).await,
         OperatorCommand::Teams(teams) => teams.run(client()?, output).await,
+        OperatorCommand::Endpoints(command) => command.run(client()?, output).await,
         OperatorCommand::Queue(queue) => queue.run(client()?, output).await,
         OperatorCommand::Openapi(command) => command.run(output),
         OperatorCommand::Logout => login::logout(options).await,

@@ -17,7 +17,7 @@ pub struct CommandGroup {
 
 #[rustfmt::skip]
 pub const GROUPS: [CommandGroup; 9] = [
-    CommandGroup { title: "Everyday", commands: &["status", "config", "rollout", "nodes", "fleets"] },
+    CommandGroup { title: "Everyday", commands: &["status", "config", "endpoints", "rollout", "nodes", "fleets"] },
     CommandGroup { title: "Teams", commands: &["teams", "queue", "openapi"] },
     CommandGroup { title: "Incidents", commands: &["incidents", "objectives", "silences", "notifications"] },
     CommandGroup { title: "Traffic and history", commands: &["stats", "failures", "requests", "timeline", "events"] },
@@ -58,6 +58,8 @@ pub const EXAMPLES: &[Example] = &[
     example("config rollback", "--platform --wait", "Undo the platform's last change, and keep the teams' endpoints"),
     example("config diff", "7 8", "Show what version 8 changed"),
     example("queue", "show p4", "Review a change"),
+    example("endpoints", "list --unused 30d", "Find the endpoints that nobody has called for a month"),
+    example("endpoints", "show GET /orders/{id}", "Show who owns, calls and changed an endpoint"),
     example("rollout", "watch", "Follow the current rollout to its end"),
     example("rollout", "approve --fleet shop", "Let a rollout continue after its canary"),
     example("nodes", "--fleet shop", "List one fleet's nodes"),

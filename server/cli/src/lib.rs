@@ -18,6 +18,7 @@ mod data_file;
 mod debug_archive;
 mod default_fleet;
 mod empty_fleet;
+mod endpoints;
 mod error_report;
 mod events;
 mod feature_level;

@@ -42,6 +42,12 @@ pub fn format_labelled<'a>(rows: impl IntoIterator<Item = (&'a str, String)>) ->
     lines.collect::<Vec<_>>().join("\n")
 }
 
+/// Other users choose names and messages, and must not be able to redraw the reader's terminal.
+pub fn without_control_characters(text: &str) -> String {
+    let is_unsafe = |character: char| character.is_control() && !matches!(character, '\n' | '\t');
+    text.replace(is_unsafe, "\u{fffd}")
+}
+
 /// Formats one line for each kind of finding. An older manager sends no summary, so then each occurrence gets a line.
 pub fn findings(findings: &[api::Finding], summary: &[api::FindingSummary]) -> Vec<String> {
     if summary.is_empty() {

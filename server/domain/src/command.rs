@@ -437,4 +437,8 @@ pub enum Command {
         fleet: FleetName,
         command: Box<crate::PromotionCommand>,
     },
+    Catalog {
+        fleet: FleetName,
+        command: Box<crate::CatalogCommand>,
+    },
 }

@@ -24,6 +24,30 @@ pub struct CountedEndpoint {
     pub path: String,
 }
 
+impl CountedEndpoint {
+    /// The method of the catch-all endpoint, which takes every method.
+    pub const ANY_METHOD: &str = "*";
+
+    pub fn new(method: &str, path: &str) -> Self {
+        let is_catch_all = path == krakend_routing::CATCH_ALL;
+        Self {
+            method: if is_catch_all {
+                Self::ANY_METHOD
+            } else {
+                method
+            }
+            .into(),
+            path: path.into(),
+        }
+    }
+}
+
+impl std::fmt::Display for CountedEndpoint {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} {}", self.method, self.path)
+    }
+}
+
 /// One node's counts for an endpoint, since its previous report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InputReport {

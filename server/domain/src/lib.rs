@@ -10,6 +10,7 @@ mod audit;
 mod audit_chain;
 mod backup;
 mod budget;
+mod catalog;
 mod change;
 mod clock;
 mod command;
@@ -21,6 +22,7 @@ mod identity;
 mod ids;
 mod incident;
 mod input_usage;
+mod key_usage;
 mod keyring;
 mod license;
 mod life_cycle;
@@ -72,6 +74,10 @@ pub use budget::{
     BUDGET_LEVEL, Bottleneck, BudgetObservation, ManagerCapacity, ManagerResource, PROCESS_BYTES,
     StateBudget, VoterCapacity, plan_budget,
 };
+pub use catalog::{
+    CatalogCommand, CatalogProgress, EndpointRecord, EndpointRevision, EndpointTraffic,
+    FleetTraffic, MAX_ENDPOINT_REVISIONS, MAX_REMOVED_ENDPOINTS, RevisionKind, RevisionOrigin,
+};
 pub use change::{
     Approval, CHANGE_LEVEL, Change, ChangeCommand, ChangeContent, ChangeEffect, ChangeId,
     ChangeKind, ChangeReceipt, ChangeRequest, ChangeStatus, Commit, ComposedVersion,
@@ -102,6 +108,10 @@ pub use incident::{
     TRAFFIC_FALLEN_KIND,
 };
 pub use input_usage::{CountedEndpoint, InputReport, InputUsage, NameUsage, USAGE_LEVEL};
+pub use key_usage::{
+    CATALOG_LEVEL, CallerSummary, CallerTable, Day, DayRange, KeyActivity, MAX_CALLER_PAIRS,
+    PeriodUsage, USAGE_SHARDS, UsageBatch, UsageBlockKey, UsageCounts, UsageKind, UsageSlot,
+};
 pub use keyring::{GossipKeyId, GossipKeyRecord, GossipKeyring};
 pub use license::{
     FREE_LEVEL, FREE_MAX_NODES, LicenseCheck, LicenseClaims, LicenseLimits, LicenseRecord,
@@ -159,12 +169,12 @@ pub use secret::{
     SecretId, SecretRotationStep, incoming_secret, next_secret_step, voters_without,
 };
 pub use series::{
-    CompactSample, DEFAULT_STATISTICS_BYTES, ErrorStatusCount, HOUR_MS, LiveSample, LiveSeries,
-    LiveStatisticsSnapshot, MAX_WINDOW_SERIES, MIN_STATISTICS_BYTES, MINUTE_MS, MergedSeries,
-    NO_ROUTE, NodeRow, OTHER_SERIES, PackedSeries, PackedWindow, ProcessUsage, QueryError,
-    RowSortOrder, SeriesKind, SeriesMeta, StatisticsQuery, StatisticsResult, TieredWindowKey,
-    TimeSeriesRow, TimeStepTotals, TotalsRow, WindowHeader, WindowTier, align_down, plan_step,
-    query_statistics,
+    CompactSample, DAY_MS, DEFAULT_STATISTICS_BYTES, ErrorStatusCount, HOUR_MS, LiveSample,
+    LiveSeries, LiveStatisticsSnapshot, MAX_WINDOW_SERIES, MIN_STATISTICS_BYTES, MINUTE_MS,
+    MergedSeries, NO_ROUTE, NodeRow, OTHER_SERIES, PackedSeries, PackedWindow, ProcessUsage,
+    QueryError, RowSortOrder, SeriesKind, SeriesMeta, StatisticsQuery, StatisticsResult,
+    TieredWindowKey, TimeSeriesRow, TimeStepTotals, TotalsRow, WindowHeader, WindowTier,
+    align_down, plan_step, query_statistics,
 };
 pub use serving::{SERVING_LEVEL, VersionHistory, VersionStatus};
 pub use sketch::{EncodedSketch, LatencySketch};

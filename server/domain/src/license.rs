@@ -3,7 +3,7 @@
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use crate::{Digest, ManagerId, Millis};
+use crate::{DAY_MS, Digest, ManagerId, Millis};
 
 /// The number of nodes that may run without a licence, so that a small cluster works out of the box. This is the only definition
 /// of that limit.
@@ -11,7 +11,6 @@ pub const FREE_MAX_NODES: u32 = 3;
 /// Name of the built-in licence level that applies without a licence.
 pub const FREE_LEVEL: &str = "free";
 
-const DAY_MS: u64 = 86_400_000;
 const DEFAULT_GRACE_DAYS: u32 = 14;
 /// The numbers of days before expiry at which a notice is emitted, once each. From the first threshold on, the licence counts as
 /// expiring.

@@ -141,6 +141,11 @@ pub enum RecordKey {
     PromotionRule(FleetName),
     FleetVariables(FleetName),
     Source(FleetName, crate::Owner, crate::Digest),
+    KeyUsage(crate::UsageBlockKey),
+    /// The times since which the usage of API keys is complete.
+    KeyUsageStart,
+    Endpoint(FleetName, crate::CountedEndpoint),
+    CatalogProgress(FleetName),
 }
 
 /// A persisted record that cannot be read.
@@ -174,7 +179,12 @@ impl RecordKey {
     pub fn is_statistics(&self) -> bool {
         matches!(
             self,
-            Self::Series(_) | Self::Recent(_) | Self::Window(_) | Self::InputUsage(..)
+            Self::Series(_)
+                | Self::Recent(_)
+                | Self::Window(_)
+                | Self::InputUsage(..)
+                | Self::KeyUsage(_)
+                | Self::KeyUsageStart
         )
     }
 
@@ -204,6 +214,10 @@ impl RecordKey {
             Self::Certificate(_) => "certificate",
             Self::LicenseNotes => "licence notes",
             Self::InputUsage(..) => "input usage",
+            Self::KeyUsage(_) => "day of keys' usage",
+            Self::KeyUsageStart => "start of keys' usage",
+            Self::Endpoint(..) => "endpoint",
+            Self::CatalogProgress(_) => "catalogue's progress",
             Self::RequiredDeclarations(_) => "required declarations",
             Self::RuleCombination => "combination of rules",
             Self::RestoreReview => "review of a restore",

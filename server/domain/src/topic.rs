@@ -104,6 +104,10 @@ impl WatchTopic {
             RecordKey::Meta
             | RecordKey::ApiKeyUsage(..)
             | RecordKey::InputUsage(..)
+            | RecordKey::KeyUsage(_)
+            | RecordKey::KeyUsageStart
+            | RecordKey::Endpoint(..)
+            | RecordKey::CatalogProgress(_)
             | RecordKey::Lineage
             | RecordKey::Backup
             | RecordKey::StagedBody(_)

@@ -30,7 +30,7 @@ mod upstream;
 pub use base::gob;
 pub use monitoring::samples;
 
-pub use access::{AccessStore, KeyDigest, KeyUsage, RevocationWatch};
+pub use access::{AccessStore, KeyDigest, KeyUsage, KeyedEndpoint, RevocationWatch};
 pub use base::backend_labels::{host_label, url_pattern_label};
 pub use base::cache_budget::cached_bytes;
 pub use base::cores::{run_on_every_core, set_thread_count};

@@ -6,6 +6,8 @@ use krakend_allocator::PurgeMode;
 use krakend_domain::PROCESS_BYTES;
 use tokio::{sync::Semaphore, task::JoinError};
 
+use crate::document::LARGE_DOCUMENT_BYTES;
+
 const MIB: u64 = 1024 * 1024;
 /// A queue runs one job at a time for each multiple of this in the memory limit. A job can take tens of megabytes.
 const MEMORY_BYTES_PER_JOB: u64 = 512 * MIB;
@@ -70,6 +72,11 @@ pub async fn manage(limit_bytes: u64) {
         }
         tokio::time::sleep(RELEASE_INTERVAL).await;
     }
+}
+
+/// Whether a manager with this memory limit can check and compare the document.
+pub fn fits_document(limit_bytes: u64, text: &[u8]) -> bool {
+    text.len() < LARGE_DOCUMENT_BYTES || required_for_document(text) <= limit_bytes
 }
 
 /// Estimates the memory limit that a manager needs for this JSON document, without parsing it.

@@ -73,6 +73,7 @@ mod tests {
             endpoint: Some(endpoint.to_owned()),
             details: Vec::new(),
             protection: None,
+            callers: None,
         };
         let mut diff = ConfigurationDiff {
             files: Vec::new(),
@@ -123,6 +124,7 @@ mod tests {
             endpoint: Some("/stock".to_owned()),
             details: Vec::new(),
             protection: None,
+            callers: None,
         };
         let served = |method: &str, requests| EndpointTotals {
             endpoint: "/stock".to_owned(),

@@ -5,10 +5,11 @@ use std::path::PathBuf;
 use krakend_api as api;
 use krakend_settings::{parse_duration, parse_list};
 
+use super::usage::{ExportArgs, PeriodArgs, ShowArgs};
 use super::{ChangeArgs, ListArgs, import};
 use crate::{
-    api_path::{percent_encode, with_query},
-    client::ApiClient,
+    api_path::{fleet_path, percent_encode, with_query},
+    client::{ApiClient, ApiRequest},
     hint::fleet_flag,
     output::OutputFormat,
     tables::{or_dash, table, variant_name},
@@ -17,7 +18,21 @@ use crate::{
 #[derive(clap::Subcommand)]
 pub enum ApiKeysCommand {
     /// List the keys with their requests and last use; their text is never shown
-    List(ListArgs),
+    List(KeyListArgs),
+    /// Show a key, its requests by day, and the endpoints that it calls
+    Show(ShowArgs),
+    /// Write the keys' requests by day as CSV
+    Export(ExportArgs),
+    /// Replace a key's roles; its holder goes on with the same key
+    Update {
+        /// Name of the key
+        name: String,
+        /// All roles that the key is to have, for example gold,reports; "" for none
+        #[arg(long, required = true, value_delimiter = ',', value_name = "ROLE")]
+        roles: Vec<String>,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
     /// Create a key and print it; it is shown only once
     Create {
         /// Name of the key's holder or purpose
@@ -71,6 +86,48 @@ pub enum ApiKeysCommand {
     },
 }
 
+#[derive(clap::Args)]
+pub struct KeyListArgs {
+    #[command(flatten)]
+    list: ListArgs,
+    /// Sort by this count of a period, the highest first [default: by name]
+    #[arg(long, value_parser = ["requests", "errors", "rejections"])]
+    order: Option<String>,
+    #[command(flatten)]
+    period: PeriodArgs,
+    /// Show at most this many
+    #[arg(long, value_name = "NUMBER")]
+    limit: Option<usize>,
+}
+
+impl KeyListArgs {
+    async fn run(mut self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
+        if let Some(suffix) = self.list.search.as_deref().and_then(suffix_of_key) {
+            self.list.search = Some(suffix.into());
+        }
+        let mut query = self.period.to_query();
+        query.push(("order", self.order));
+        let limit = self.limit.unwrap_or(usize::MAX);
+        let mut list: api::ApiKeyList = self
+            .list
+            .fetch_page(client, "/api-keys", &query, None)
+            .await?;
+        while list.api_keys.len() < limit
+            && let Some(cursor) = list.next_cursor.take()
+        {
+            let page: api::ApiKeyList = self
+                .list
+                .fetch_page(client, "/api-keys", &query, Some(cursor))
+                .await?;
+            list.api_keys.extend(page.api_keys);
+            list.next_cursor = page.next_cursor;
+        }
+        list.api_keys.truncate(limit);
+        list.next_cursor = None;
+        output.print(&list, |list| format_list(list, &self.list.fleet))
+    }
+}
+
 /// The last characters of a generated key, which are all that a manager knows of its text.
 fn suffix_of_key(text: &str) -> Option<&str> {
     let secret = text.trim().strip_prefix("kcmk_")?;
@@ -87,39 +144,42 @@ fn parse_overlap(text: &str) -> Result<u64, String> {
 impl ApiKeysCommand {
     pub fn changed_fleet(&self) -> Option<&str> {
         match self {
-            Self::List(_) => None,
+            Self::List(_) | Self::Show(_) | Self::Export(_) => None,
             Self::Create { change, .. }
+            | Self::Update { change, .. }
             | Self::Rotate { change, .. }
             | Self::Revoke { change, .. }
             | Self::Import { change, .. } => Some(&change.fleet),
         }
     }
 
+    fn key_name(&self) -> Option<&str> {
+        match self {
+            Self::Revoke { name, .. } | Self::Rotate { name, .. } | Self::Update { name, .. } => {
+                Some(name)
+            }
+            Self::Show(show) => Some(&show.name),
+            Self::Export(export) => export.name.as_deref(),
+            Self::List(_) | Self::Create { .. } | Self::Import { .. } => None,
+        }
+    }
+
     pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
-        if let Self::Revoke { name, .. } | Self::Rotate { name, .. } = &self
-            && let Some(suffix) = suffix_of_key(name)
-        {
+        if let Some(suffix) = self.key_name().and_then(suffix_of_key) {
             anyhow::bail!(
                 "this is the key itself, not its name: find the name with `api-keys list --search {suffix}`"
             );
         }
         let (new, change): (api::NewApiKey, _) = match self {
-            Self::List(mut list) => {
-                list.search = list
-                    .search
-                    .map(|it| suffix_of_key(&it).map_or_else(|| it.clone(), Into::into));
-                let api_keys = list
-                    .fetch(client, "/api-keys", |it: api::ApiKeyList| {
-                        (it.api_keys, it.next_cursor)
-                    })
-                    .await?;
-                return output.print(
-                    &api::ApiKeyList {
-                        api_keys,
-                        next_cursor: None,
-                    },
-                    |it| format_list(it, &list.fleet),
-                );
+            Self::List(list) => return list.run(client, output).await,
+            Self::Show(show) => return show.run(client, output).await,
+            Self::Export(export) => return export.run(client).await,
+            Self::Update {
+                name,
+                roles,
+                change,
+            } => {
+                return set_roles(client, output, &name, parse_list(&roles), &change).await;
             }
             Self::Revoke { name, id, change } => {
                 let path = with_query(
@@ -172,11 +232,46 @@ impl ApiKeysCommand {
     }
 }
 
+async fn set_roles(
+    client: &ApiClient,
+    output: OutputFormat,
+    name: &str,
+    roles: Vec<String>,
+    change: &ChangeArgs,
+) -> anyhow::Result<()> {
+    let text = format!(
+        "the API key {name} of fleet {} has the roles [{}]",
+        change.fleet,
+        roles.join(", ")
+    );
+    let path = fleet_path(
+        &change.fleet,
+        &format!("/api-keys/{}/roles", percent_encode(name)),
+    );
+    let request = ApiRequest {
+        method: http::Method::PUT,
+        ..ApiRequest::post(
+            path,
+            &serde_json::to_value(api::ApiKeyRolesRequest { roles })?,
+        )
+    };
+    let changed: api::AccessRevision = change.send(client, request).await?;
+    change
+        .finish((client, output), &changed, changed.revision, text)
+        .await
+}
+
 fn format_list(list: &api::ApiKeyList, fleet: &str) -> String {
     if list.api_keys.is_empty() {
         return format!(
             "no such API keys in fleet {fleet}: create one with `api-keys create NAME --roles ROLE{}`",
             fleet_flag(fleet)
+        );
+    }
+    if let Some(since) = &list.recent_since {
+        return format!(
+            "{}\n\nThe counts begin at {since}.",
+            format_load(&list.api_keys)
         );
     }
     let mut table = table(&[
@@ -201,6 +296,31 @@ fn format_list(list: &api::ApiKeyList, fleet: &str) -> String {
             it.requests.to_string(),
             it.errors.to_string(),
             or_dash(it.last_used_at.as_ref()),
+        ]);
+    }
+    table.to_string()
+}
+
+fn format_load(keys: &[api::ApiKey]) -> String {
+    let mut table = table(&[
+        "name",
+        "roles",
+        "status",
+        "requests",
+        "errors",
+        "rejections",
+        "last use",
+    ]);
+    for key in keys {
+        let counts = key.recent.unwrap_or_default();
+        table.add_row([
+            key.name.clone(),
+            or_dash(Some(key.roles.join(",")).filter(|roles| !roles.is_empty())),
+            variant_name(key.status),
+            counts.requests.to_string(),
+            counts.errors.to_string(),
+            counts.rejections.to_string(),
+            or_dash(key.last_used_at.as_ref()),
         ]);
     }
     table.to_string()

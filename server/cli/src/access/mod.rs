@@ -4,6 +4,7 @@ pub mod api_keys;
 mod import;
 pub mod limits;
 pub mod revocations;
+mod usage;
 
 use std::time::{Duration, Instant};
 
@@ -61,6 +62,28 @@ struct ConfirmedChange<'r, T> {
 }
 
 impl ListArgs {
+    async fn fetch_page<L: DeserializeOwned>(
+        &self,
+        client: &ApiClient,
+        resource: &str,
+        filters: &[(&str, Option<String>)],
+        cursor: Option<String>,
+    ) -> anyhow::Result<L> {
+        let mut query = vec![
+            ("all", Some(self.all.to_string())),
+            ("search", self.search.clone()),
+            ("cursor", cursor),
+        ];
+        query.extend_from_slice(filters);
+        match client
+            .get(&with_query(&fleet_path(&self.fleet, resource), &query))
+            .await
+        {
+            Ok(page) => Ok(page),
+            Err(error) => Err(with_fleet_hint(client, error, &self.fleet).await),
+        }
+    }
+
     /// Fetches every page. `split` returns a page's entries and its cursor.
     async fn fetch<L: DeserializeOwned, E>(
         &self,
@@ -70,18 +93,7 @@ impl ListArgs {
     ) -> anyhow::Result<Vec<E>> {
         let (mut entries, mut cursor) = (Vec::new(), None);
         loop {
-            let query = [
-                ("all", Some(self.all.to_string())),
-                ("search", self.search.clone()),
-                ("cursor", cursor),
-            ];
-            let (page, next) = match client
-                .get(&with_query(&fleet_path(&self.fleet, resource), &query))
-                .await
-            {
-                Ok(page) => split(page),
-                Err(error) => return Err(with_fleet_hint(client, error, &self.fleet).await),
-            };
+            let (page, next) = split(self.fetch_page(client, resource, &[], cursor).await?);
             entries.extend(page);
             cursor = next;
             if cursor.is_none() {

@@ -56,9 +56,7 @@ fn format_review(review: &api::ChangeReview) -> String {
         });
     }
     sections.retain(|section| !section.is_empty());
-    // Authors choose this text, and must not be able to redraw the reviewer's terminal.
-    let is_unsafe = |character: char| character.is_control() && !matches!(character, '\n' | '\t');
-    sections.join("\n\n").replace(is_unsafe, "\u{fffd}")
+    crate::tables::without_control_characters(&sections.join("\n\n"))
 }
 
 fn format_facts(change: &api::Change) -> String {

@@ -86,6 +86,15 @@ pub fn consequence_lines(diff: &api::ConfigurationDiff) -> Vec<String> {
         let lost = diff.lost_protections.iter();
         lines.extend(lost.map(|protection| format!("lost protection: {protection}")));
     }
+    for change in &diff.changes {
+        let callers = change.callers.as_ref();
+        if let Some(callers) = callers.and_then(|callers| callers.describe(usize::MAX)) {
+            lines.push(format!(
+                "still in use: the removed {} was {callers}",
+                change.subject
+            ));
+        }
+    }
     let changed = diff.changed_protections.iter();
     lines.extend(changed.map(|protection| format!("changed protection: {protection}")));
     lines
@@ -125,6 +134,7 @@ mod tests {
             endpoint: None,
             details: details.iter().map(|it| (*it).to_owned()).collect(),
             protection: None,
+            callers: None,
         };
         let mut changes = vec![
             change(

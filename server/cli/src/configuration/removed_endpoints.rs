@@ -167,6 +167,7 @@ mod tests {
             endpoint: Some(path.into()),
             details: Vec::new(),
             protection: None,
+            callers: None,
         };
         let diff = api::ConfigurationDiff {
             fleet: "default".into(),

@@ -2,6 +2,7 @@
 //!
 //! Everything here is a pure function on text or JSON. `krakend-gateway` decides whether a gateway can serve a document.
 
+mod access_checks;
 mod format;
 pub mod matcher;
 mod migrate;
@@ -13,6 +14,7 @@ mod syntax;
 mod translate;
 mod view;
 
+pub use access_checks::{is_access_check, service_access_checks};
 pub use format::{ConfigFormat, FormatError};
 pub use migrate::{MigrateError, MigratedFile, migrate, migrate_settings};
 pub use namespaces::{

@@ -210,17 +210,14 @@ fn protections(owner: &Value) -> Vec<ProtectionSetting<'_>> {
             found.push(whole(key));
         }
     }
-    if member(owner, "tls").is_some_and(|tls| is_on(tls, "enable_mtls") && !is_on(tls, "disabled"))
-    {
+    if requires_client_certificate(owner) {
         found.push(ProtectionSetting {
             name: "tls",
             option: Some("enable_mtls"),
         });
     }
     for (name, options) in namespaces_of(owner) {
-        let needs_no_options = options.is_object()
-            && NamespaceSpec::find(name).is_some_and(|spec| spec.inherits_options);
-        if !NamespaceEffect::of(name).protects() || !(is_set(options) || needs_no_options) {
+        if !NamespaceEffect::of(name).protects() || !is_in_effect(name, options) {
             continue;
         }
         found.push(whole(name));
@@ -234,8 +231,19 @@ fn protections(owner: &Value) -> Vec<ProtectionSetting<'_>> {
     found
 }
 
+pub(crate) fn requires_client_certificate(service: &Value) -> bool {
+    member(service, "tls").is_some_and(|tls| is_on(tls, "enable_mtls") && !is_on(tls, "disabled"))
+}
+
+/// A namespace without options does nothing, unless it uses those of the service.
+pub(crate) fn is_in_effect(name: &str, options: &Value) -> bool {
+    let needs_no_options =
+        options.is_object() && NamespaceSpec::find(name).is_some_and(|spec| spec.inherits_options);
+    is_set(options) || needs_no_options
+}
+
 /// Whether a flag is enabled. KrakenD also accepts service-level flags written as strings.
-fn is_on(section: &Value, flag: &str) -> bool {
+pub(crate) fn is_on(section: &Value, flag: &str) -> bool {
     let is_off = |text: &str| {
         ["0", "f", "false"]
             .iter()

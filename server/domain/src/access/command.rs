@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{AccessEntry, ApiKeyUsage};
-use crate::{Digest, FleetName, Millis};
+use super::{ACCESS_LEVEL, AccessEntry, ApiKeyUsage};
+use crate::{CATALOG_LEVEL, Digest, FleetName, Millis, UsageBatch, UsageSlot};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct AccessCommand {
@@ -59,4 +59,19 @@ pub enum AccessChange {
     RecordUsage(Vec<(Digest, ApiKeyUsage)>),
     /// Clears [`AccessListMeta::allows_community_edition`](super::AccessListMeta::allows_community_edition).
     ForbidCommunityEdition,
+    /// Gives all valid keys with this name these roles.
+    SetRoles {
+        name: String,
+        roles: Vec<String>,
+    },
+    RecordDailyUsage(Vec<(UsageSlot, UsageBatch)>),
+}
+
+impl AccessChange {
+    pub(crate) fn needs_level(&self) -> u32 {
+        match self {
+            Self::SetRoles { .. } | Self::RecordDailyUsage(_) => CATALOG_LEVEL,
+            _ => ACCESS_LEVEL,
+        }
+    }
 }

@@ -5,6 +5,7 @@
 
 mod command;
 mod list;
+mod planner;
 #[cfg(test)]
 mod tests;
 
@@ -15,6 +16,7 @@ use crate::{Digest, HOUR_MS, Millis};
 
 pub use command::{AccessChange, AccessCommand, NewApiKey};
 pub use list::{AccessList, AccessListMeta, RecoveredEntries};
+pub(crate) use planner::AccessPlanner;
 
 /// The feature level from which fleets have access lists, and share their rate limits.
 pub const ACCESS_LEVEL: u32 = 12;
@@ -97,6 +99,20 @@ impl AccessEntry {
         }
     }
 
+    /// Empty for a revocation.
+    pub fn roles(&self) -> &[String] {
+        match &self.subject {
+            AccessSubject::ApiKey { roles, .. } => roles,
+            AccessSubject::Revocation { .. } => &[],
+        }
+    }
+
+    pub(crate) fn set_roles(&mut self, new_roles: Vec<String>) {
+        if let AccessSubject::ApiKey { roles, .. } = &mut self.subject {
+            *roles = new_roles;
+        }
+    }
+
     /// The time at which the entry has ended or will end. A cancellation counts whatever the clock says.
     fn end_ms(&self) -> Millis {
         match self.cancelled_ms {
@@ -120,9 +136,23 @@ impl AccessEntry {
         Some(ended_ms.saturating_add(retention_ms))
     }
 
-    /// Whether this entry from before a restore denies access that the restored entry grants. A key never gets a later end,
-    /// but a revocation may have been removed on purpose since.
+    /// Whether this entry from before a restore denies access that the restored entry grants.
     pub fn is_lost_restriction(&self, restored: Option<&Self>, now: Millis) -> bool {
+        self.has_lost_end(restored, now)
+            || restored.is_some_and(|restored| self.has_lost_role_change(restored, now))
+    }
+
+    /// Whether the restored key has a role that a later change has taken away.
+    pub(crate) fn has_lost_role_change(&self, restored: &Self, now: Millis) -> bool {
+        let mut restored_roles = restored.roles().iter();
+        self.key_name().is_some()
+            && restored.is_active(now)
+            && self.changed_ms > restored.changed_ms
+            && restored_roles.any(|role| !self.roles().contains(role))
+    }
+
+    /// A key never gets a later end, but a revocation may have been removed on purpose since.
+    pub(crate) fn has_lost_end(&self, restored: Option<&Self>, now: Millis) -> bool {
         match (&self.subject, restored) {
             // The key may have a copy in a configuration, or be imported again.
             (AccessSubject::ApiKey { .. }, None) => {

@@ -225,3 +225,61 @@ fn a_rotation_after_a_revoked_one_does_not_take_the_overlap_for_a_lifetime() {
     apply(&mut group, rotate("shop", "c", MINUTE_MS)).unwrap();
     assert!(is_valid(&group, "c", HOUR_MS));
 }
+
+fn set_roles(roles: &[&str]) -> AccessChange {
+    AccessChange::SetRoles {
+        name: "shop".into(),
+        roles: roles.iter().map(|role| (*role).into()).collect(),
+    }
+}
+
+fn roles_of(group: &TestCluster, text: &str) -> String {
+    let list = list(group);
+    let record = list.get(&api_key_digest(text.as_bytes())).unwrap();
+    record.entry.roles().join(",")
+}
+
+#[test]
+fn new_roles_reach_both_keys_of_a_rotation_and_no_revoked_one() {
+    let mut group = TestCluster::bootstrapped();
+    apply(&mut group, import("shop", "a")).unwrap();
+    apply(&mut group, rotate("shop", "b", 0)).unwrap();
+    apply(&mut group, rotate("shop", "c", MINUTE_MS)).unwrap();
+    assert_eq!(
+        apply(&mut group, set_roles(&["free"])),
+        Ok(CommandOutput::Done)
+    );
+    assert_eq!(
+        ["a", "b", "c"].map(|text| roles_of(&group, text)),
+        ["gold", "free", "free"]
+    );
+    assert_eq!(
+        apply(&mut group, set_roles(&["free"])),
+        Ok(CommandOutput::Unchanged)
+    );
+
+    let name = "shop".to_owned();
+    apply(&mut group, AccessChange::RevokeKey { name, id: None }).unwrap();
+    let refusal = CommandError::NoSuchApiKey("shop".into());
+    assert_eq!(apply(&mut group, set_roles(&["gold"])), Err(refusal));
+}
+
+#[test]
+fn after_a_restore_a_node_takes_a_lost_role_away_again_but_gives_none() {
+    for (level, expected) in [(crate::CATALOG_LEVEL, "free"), (13, "gold,free")] {
+        let mut group = TestCluster::at_level(level);
+        let mut key = key("shop", "a");
+        key.roles.push("free".into());
+        let digest = key.digest;
+        apply(&mut group, AccessChange::ImportKeys(vec![key])).unwrap();
+        let mut on_node = list(&group).get(&digest).unwrap().entry.clone();
+        on_node.set_roles(vec!["free".into(), "admin".into()]);
+        on_node.changed_ms += 1;
+        on_node.expires_ms = Some(Millis::MAX);
+        apply(&mut group, AccessChange::Recover(vec![on_node.clone()])).unwrap();
+        assert_eq!(roles_of(&group, "a"), expected);
+        assert_eq!(list(&group).get(&digest).unwrap().entry.expires_ms, None);
+        let repeated = apply(&mut group, AccessChange::Recover(vec![on_node]));
+        assert_eq!(repeated, Ok(CommandOutput::Unchanged));
+    }
+}

@@ -2,7 +2,7 @@
 
 use super::Command;
 use crate::{
-    ACCESS_LEVEL, ALARM_EVENT_LEVEL, ALERTING_LEVEL, AlertingCommand, BUDGET_LEVEL, IDENTITY_LEVEL,
+    ALARM_EVENT_LEVEL, ALERTING_LEVEL, AlertingCommand, BUDGET_LEVEL, IDENTITY_LEVEL,
     INCIDENT_LEVEL, JUDGE_LEVEL, NotificationCommand, PROFILE_LEVEL, RELEASED_LEVEL, ROLLOUT_LEVEL,
     RolloutPolicy,
 };
@@ -44,7 +44,8 @@ impl Command {
             Self::Change { .. } | Self::Promotion { .. } => crate::CHANGE_LEVEL,
             Self::SetNodeConditions(_) => crate::CONDITION_LEVEL,
             Self::RecordInputs { .. } | Self::RequireDeclarations { .. } => crate::USAGE_LEVEL,
-            Self::Access(_) => ACCESS_LEVEL,
+            Self::Catalog { .. } => crate::CATALOG_LEVEL,
+            Self::Access(command) => command.change.needs_level(),
             Self::RecordSamples { .. } | Self::SetBudget(_) | Self::ConfirmBudget { .. } => {
                 BUDGET_LEVEL
             }

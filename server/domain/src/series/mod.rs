@@ -64,6 +64,7 @@ pub(crate) const LIVE_WINDOW_MS: u64 = 10_000;
 pub const MINUTE_MS: u64 = 60_000;
 /// Length of an hour's window.
 pub const HOUR_MS: u64 = 3_600_000;
+pub const DAY_MS: u64 = 24 * HOUR_MS;
 /// The name under which all series beyond the cardinality limit are summed.
 pub const OTHER_SERIES: &str = "(other)";
 /// The name under which gateways count the requests that match no endpoint.

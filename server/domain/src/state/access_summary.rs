@@ -6,13 +6,10 @@ use crate::{AccessChange, AccessCommand, AccessSubject, Digest, Millis, format_d
 
 impl ClusterState {
     pub(super) fn summarize_access_command(&self, command: &AccessCommand) -> AuditSummary {
+        let mut before = None;
         let (action, subject, after) = match &command.change {
             AccessChange::CreateKey { key, .. } => {
-                let roles = format!(
-                    "roles [{}], {}",
-                    key.roles.join(", "),
-                    until(key.expires_ms)
-                );
+                let roles = format!("{}, {}", format_roles(&key.roles), until(key.expires_ms));
                 ("create-api-key", key.name.clone(), Some(roles))
             }
             AccessChange::RotateKey {
@@ -53,18 +50,28 @@ impl ClusterState {
                 ("remove-revocation", revocation_name(claim, digest), None)
             }
             AccessChange::Recover(_) => ("recover-revocations", command.by.clone(), None),
-            AccessChange::RecordUsage(_) | AccessChange::ForbidCommunityEdition => {
-                ("record-access", String::new(), None)
+            AccessChange::SetRoles { name, roles } => {
+                let list = self.access_list(&command.fleet);
+                let newest = list.keys_named(name).last();
+                before = newest.map(|record| format_roles(record.entry.roles()));
+                ("set-api-key-roles", name.clone(), Some(format_roles(roles)))
             }
+            AccessChange::RecordUsage(_)
+            | AccessChange::RecordDailyUsage(_)
+            | AccessChange::ForbidCommunityEdition => ("record-access", String::new(), None),
         };
         AuditSummary {
             action: action.into(),
             subject,
             fleet: Some(command.fleet.clone()),
-            before: None,
+            before,
             after,
         }
     }
+}
+
+fn format_roles(roles: &[String]) -> String {
+    format!("roles [{}]", roles.join(", "))
 }
 
 fn until(expires_ms: Option<Millis>) -> String {

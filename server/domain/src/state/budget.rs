@@ -42,6 +42,10 @@ impl ClusterState {
                 .values()
                 .map(|usage| 400 + usage.names.len() * 150)
                 .sum(),
+            self.endpoints
+                .iter()
+                .map(|(_, _, endpoint)| endpoint.estimate_bytes())
+                .sum(),
             self.teams.len() * 1_000,
             self.nodes().count() * 16_000,
             self.rollouts.iter().count() * 4_000,

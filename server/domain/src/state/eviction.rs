@@ -68,14 +68,15 @@ impl ApplyTransaction<'_> {
 }
 
 impl ClusterState {
-    /// Whether the next tick would evict windows.
+    /// Whether the next tick would evict windows, or days of usage.
     pub fn has_windows_to_evict(&self) -> bool {
-        self.next_window_to_evict(self.meta.time_ms).is_some()
+        self.has_usage_to_evict() || self.next_window_to_evict(self.meta.time_ms).is_some()
     }
 
     /// Chooses by stage, then oldest first, then most detailed first.
     fn next_window_to_evict(&self, now: Millis) -> Option<TieredWindowKey> {
-        if self.series_bytes() <= self.series_meta.max_bytes {
+        // Usage beyond its share is evicted by itself, and must not cost windows meanwhile.
+        if self.series.bytes() + self.retained_usage_bytes() <= self.series_meta.max_bytes {
             return None;
         }
         let tiers = WindowTier::ALL.into_iter();

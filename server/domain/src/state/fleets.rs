@@ -56,6 +56,8 @@ impl ApplyTransaction<'_> {
         self.remove_objectives(name);
         self.remove_teams(name);
         self.remove_promotion_state(name);
+        self.remove_catalog(name);
+        self.remove_key_usage(name);
         let version_count = self.state.versions(name).count();
         self.state.versions.remove_fleet(name);
         self.prune_files();

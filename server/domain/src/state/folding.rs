@@ -104,7 +104,7 @@ impl ClusterState {
     }
 
     /// The fleet's minutes before this time are in its hours and its total.
-    pub(super) fn folded_until_ms(&self, fleet: &FleetName) -> Millis {
+    pub(crate) fn folded_until_ms(&self, fleet: &FleetName) -> Millis {
         let until_ms = self.series_meta.folded_until_ms;
         match &self.last_folded_fleet {
             Some(last) if fleet <= last => until_ms + MINUTE_MS,

@@ -10,6 +10,7 @@ mod auditing;
 mod backup;
 mod budget;
 mod bundle_files;
+mod catalog;
 mod changes;
 mod clock;
 mod configuration;
@@ -29,6 +30,7 @@ mod idempotent;
 mod incidents;
 mod input_usage;
 mod judge;
+mod key_usage;
 mod keyring;
 mod leases;
 mod legacy;
@@ -185,6 +187,9 @@ pub struct ClusterState {
     pub(crate) rule_combination: crate::RuleCombination,
     pub(crate) restore_review: crate::RestoreReview,
     pub(crate) team_acknowledgements: OrdMap<u64, ()>,
+    pub(crate) key_usage: crate::key_usage::UsageStore,
+    pub(crate) endpoints: Table<crate::EndpointRecord>,
+    pub(crate) catalog_progress: Table<crate::CatalogProgress>,
     legacy: legacy::LegacyRecords,
 }
 
@@ -370,6 +375,7 @@ impl ApplyTransaction<'_> {
                 is_required,
                 by,
             } => self.apply_require_declarations(fleet, *is_required, by),
+            Command::Catalog { fleet, command } => self.apply_catalog_command(fleet, command),
             Command::Promotion { fleet, command } => self.apply_promotion_command(fleet, command),
             Command::SetNodeConditions(changes) => Ok(self.apply_set_node_conditions(changes)),
             Command::ReportDrift { node_id, drift } => {

@@ -129,6 +129,10 @@ impl ClusterState {
                     .encode(fleet, &ChangeId::Platform(*number), level)
             }
             RecordKey::Owner(fleet, owner) => self.owners.encode(fleet, owner, level),
+            RecordKey::KeyUsage(block) => self.key_usage.get(block).map(encode),
+            RecordKey::KeyUsageStart => encode_unless_default(&self.key_usage.complete_since),
+            RecordKey::Endpoint(fleet, endpoint) => self.endpoints.encode(fleet, endpoint, level),
+            RecordKey::CatalogProgress(fleet) => self.catalog_progress.encode(fleet, &(), level),
             RecordKey::PromotionRule(fleet) => self.promotion_rules.encode(fleet, &(), level),
             RecordKey::FleetVariables(fleet) => self.fleet_variables.encode(fleet, &(), level),
             RecordKey::Source(fleet, owner, digest) => {
@@ -387,6 +391,18 @@ impl ClusterState {
             RecordKey::Owner(fleet, owner) => {
                 self.owners
                     .load(fleet, owner.clone(), OwnerRecord::decode(&key, value)?)
+            }
+            RecordKey::KeyUsage(block) => {
+                self.key_usage.insert(block.clone(), decode(&key, value)?)
+            }
+            RecordKey::KeyUsageStart => self.key_usage.complete_since = decode(&key, value)?,
+            RecordKey::Endpoint(fleet, endpoint) => {
+                let record = crate::EndpointRecord::decode(&key, value)?;
+                self.endpoints.load(fleet, endpoint.clone(), record);
+            }
+            RecordKey::CatalogProgress(fleet) => {
+                let progress = crate::CatalogProgress::decode(&key, value)?;
+                self.catalog_progress.load(fleet, (), progress);
             }
             RecordKey::PromotionRule(fleet) => {
                 self.promotion_rules

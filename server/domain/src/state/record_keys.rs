@@ -19,7 +19,13 @@ impl ClusterState {
         let fleets = self.required_declarations.keys().cloned();
         let endpoints = self.input_usage.keys().cloned();
         let endpoints = endpoints.map(|(fleet, endpoint)| RecordKey::InputUsage(fleet, endpoint));
-        fleets.map(RecordKey::RequiredDeclarations).chain(endpoints)
+        fleets
+            .map(RecordKey::RequiredDeclarations)
+            .chain(endpoints)
+            .chain(self.key_usage.keys().cloned().map(RecordKey::KeyUsage))
+            .chain([RecordKey::KeyUsageStart])
+            .chain(self.endpoints.keys())
+            .chain(self.catalog_progress.keys())
     }
 
     fn rights_keys(&self) -> impl Iterator<Item = RecordKey> + '_ {

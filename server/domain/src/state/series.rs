@@ -140,6 +140,7 @@ impl ApplyTransaction<'_> {
         self.fold_minutes();
         self.prune_expired_series();
         self.close_windows();
+        self.tick_key_usage();
         self.settle_budget();
         self.enforce_statistics_limit();
     }
@@ -244,9 +245,9 @@ impl ClusterState {
         address.map(String::as_str)
     }
 
-    /// The size of all statistics windows in bytes, including the overhead of keys and maps.
+    /// The size of all statistics windows and of the usage of API keys, including the overhead of maps.
     pub fn series_bytes(&self) -> u64 {
-        self.series.bytes()
+        self.series.bytes() + self.key_usage.bytes()
     }
 
     /// The number of stored statistics windows.

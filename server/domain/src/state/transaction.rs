@@ -96,6 +96,8 @@ impl<'a> ApplyTransaction<'a> {
         keys.extend(self.state.promotion_rules.take_changed());
         keys.extend(self.state.fleet_variables.take_changed());
         keys.extend(self.state.sources.take_changed());
+        keys.extend(self.state.endpoints.take_changed());
+        keys.extend(self.state.catalog_progress.take_changed());
         keys.sort_unstable();
         keys.dedup();
         for key in keys {

@@ -3,12 +3,14 @@
 mod digest_cache;
 mod revoked_values;
 pub(crate) mod unverified_token;
+mod usage;
 mod watch;
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use http::HeaderValue;
 use parking_lot::RwLock;
 use rustc_hash::FxHashMap;
 use serde_json::{Map, Value};
@@ -16,38 +18,40 @@ use tokio::sync::Notify;
 
 use digest_cache::DigestCache;
 use revoked_values::RevokedValues;
+pub(crate) use usage::{KeyRequest, RequestOutcome, UsageCounters};
+pub use usage::{KeyUsage, KeyedEndpoint};
 pub(crate) use watch::Credentials;
 pub use watch::RevocationWatch;
 
 /// The SHA-256 of an API key.
 pub type KeyDigest = [u8; 32];
 
+/// The propagated role on an endpoint that requires none.
+const ANY_ROLE: HeaderValue = HeaderValue::from_static("ANY");
+
 /// An accepted API key, from the store or from the configuration.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct ApiKey {
+    /// `None` for a key from the configuration.
+    digest: Option<KeyDigest>,
     pub name: String,
-    pub roles: Vec<String>,
+    /// They change in place, so that the key's requests and streams go on.
+    roles: RwLock<Vec<String>>,
     /// Unix milliseconds. It is 0 once the key is revoked.
     end_ms: AtomicU64,
-    requests: AtomicU64,
-    errors: AtomicU64,
-    last_used_ms: AtomicU64,
 }
 
-/// The requests with one key since they were last taken.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct KeyUsage {
-    pub digest: KeyDigest,
-    pub requests: u64,
-    pub errors: u64,
-    pub last_used_ms: u64,
-}
+/// The roles that an endpoint accepts, each with its value for the role header. If there are none,
+/// every key is accepted.
+#[derive(Debug)]
+pub(crate) struct AcceptedRoles(pub Vec<(String, HeaderValue)>);
 
 /// Both engines of a node share one store. Times are Unix milliseconds, by this machine's clock.
 #[derive(Debug, Default)]
 pub struct AccessStore {
     keys: RwLock<FxHashMap<KeyDigest, Arc<ApiKey>>>,
     pub(crate) digests: DigestCache,
+    pub(crate) usage: UsageCounters,
     /// By claim.
     revocations: RwLock<HashMap<String, RevokedValues>>,
     has_revocations: AtomicBool,
@@ -57,12 +61,17 @@ pub struct AccessStore {
 }
 
 impl ApiKey {
-    pub fn new(name: String, roles: Vec<String>, end_ms: u64) -> Arc<Self> {
+    pub fn new(
+        digest: Option<KeyDigest>,
+        name: String,
+        roles: Vec<String>,
+        end_ms: u64,
+    ) -> Arc<Self> {
         Arc::new(Self {
+            digest,
             name,
-            roles,
+            roles: roles.into(),
             end_ms: end_ms.into(),
-            ..Self::default()
         })
     }
 
@@ -70,12 +79,15 @@ impl ApiKey {
         self.end_ms.load(Ordering::SeqCst)
     }
 
-    pub fn record_request(&self, now_ms: u64, is_error: bool) {
-        self.last_used_ms.store(now_ms, Ordering::Relaxed);
-        self.requests.fetch_add(1, Ordering::Relaxed);
-        if is_error {
-            self.errors.fetch_add(1, Ordering::Relaxed);
+    /// The key's first role that the endpoint accepts.
+    pub fn matching_role(&self, accepted: &AcceptedRoles) -> Option<HeaderValue> {
+        if accepted.0.is_empty() {
+            return Some(ANY_ROLE);
         }
+        self.roles.read().iter().find_map(|role| {
+            let (_, header) = accepted.0.iter().find(|(name, _)| name == role)?;
+            Some(header.clone())
+        })
     }
 }
 
@@ -84,10 +96,14 @@ impl AccessStore {
     pub fn set_key(&self, digest: KeyDigest, name: &str, roles: &[String], end_ms: u64) {
         let mut keys = self.keys.write();
         match keys.get(&digest) {
-            Some(key) if key.name == name && key.roles == roles => {
+            Some(key) if key.name == name => {
+                *key.roles.write() = roles.into();
                 key.end_ms.store(end_ms, Ordering::SeqCst)
             }
-            _ => end(keys.insert(digest, ApiKey::new(name.into(), roles.into(), end_ms))),
+            _ => {
+                let key = ApiKey::new(Some(digest), name.into(), roles.into(), end_ms);
+                end(keys.insert(digest, key));
+            }
         }
     }
 
@@ -117,22 +133,9 @@ impl AccessStore {
         self.changed.notify_waiters();
     }
 
-    /// Takes the usage of at most `limit` keys. The others retain theirs for a later call.
-    pub fn take_usage(&self, limit: usize) -> Vec<KeyUsage> {
-        let keys = self.keys.read();
-        let used = keys
-            .iter()
-            .filter(|it| it.1.requests.load(Ordering::Relaxed) > 0);
-        // A random start keeps the same busy keys from filling each batch.
-        let start = rand::random_range(0..used.clone().count().max(1));
-        let rotated = used.clone().skip(start).chain(used.take(start));
-        let usage = rotated.take(limit).map(|(digest, key)| KeyUsage {
-            digest: *digest,
-            requests: key.requests.swap(0, Ordering::Relaxed),
-            errors: key.errors.swap(0, Ordering::Relaxed),
-            last_used_ms: key.last_used_ms.load(Ordering::Relaxed),
-        });
-        usage.collect()
+    /// Takes the usage for a report of about `max_bytes`. The rest remains for a later call.
+    pub fn take_usage(&self, max_bytes: usize) -> Vec<KeyUsage> {
+        self.usage.take(max_bytes)
     }
 
     /// The key with this digest, even if it has ended.
@@ -201,20 +204,5 @@ mod tests {
             store.set_revocation(claim, value, None);
             assert!(!store.is_token_revoked(token) && !store.has_revocations());
         }
-    }
-
-    #[test]
-    fn usage_is_taken_once_and_in_batches() {
-        let store = AccessStore::default();
-        for byte in 0..5 {
-            store.set_key([byte; 32], "name", &[], u64::MAX);
-            store
-                .key(&[byte; 32])
-                .expect("a key")
-                .record_request(9, byte == 0);
-        }
-        let batches = [3, 3, 3].map(|limit| store.take_usage(limit));
-        assert_eq!(batches.each_ref().map(Vec::len), [3, 2, 0]);
-        assert_eq!(batches.iter().flatten().map(|it| it.errors).sum::<u64>(), 1);
     }
 }

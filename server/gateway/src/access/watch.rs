@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 
-use super::{AccessStore, ApiKey, KeyDigest, unverified_token};
+use super::{AcceptedRoles, AccessStore, ApiKey, KeyDigest, unverified_token};
 use crate::base::clock::wall_clock_ms;
 
 /// A timer does not follow a change of the wall clock, so a key's expiry is checked at least this often.
@@ -17,6 +17,8 @@ const MAX_EXPIRY_WAIT: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub struct Credentials {
     pub(crate) api_key: Option<Arc<ApiKey>>,
+    /// The key must keep one of these roles.
+    pub(crate) accepted_roles: Option<Arc<AcceptedRoles>>,
     /// The digest of a key from the configuration, which an import may replace while the response is open.
     pub(crate) configured_key: Option<KeyDigest>,
     /// The token, and the store's generation before it was checked.
@@ -71,7 +73,7 @@ pub struct RevocationWatch {
 }
 
 impl RevocationWatch {
-    /// Whether the key has ended or the token is revoked. It is cheap while the store is unchanged.
+    /// Whether the key has ended or lost its role, or the token is revoked. It is cheap while the store is unchanged.
     pub fn is_revoked(&mut self) -> bool {
         if let Some(imported) = self
             .credentials
@@ -83,6 +85,12 @@ impl RevocationWatch {
         }
         let end_ms = self.key_end_ms();
         if end_ms != u64::MAX && wall_clock_ms() >= end_ms {
+            return true;
+        }
+        if let (Some(key), Some(accepted)) =
+            (&self.credentials.api_key, &self.credentials.accepted_roles)
+            && key.matching_role(accepted).is_none()
+        {
             return true;
         }
         let generation = self.store.generation();

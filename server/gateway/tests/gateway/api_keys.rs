@@ -69,6 +69,47 @@ async fn status_with_key(gateway: &TestGateway, key: &str) -> u16 {
     status(&gateway.exchange("GET /gold", &header).await)
 }
 
+/// Whether each count names a key and an endpoint, and its requests, errors and rejections.
+fn take_usage(gateway: &TestGateway) -> Vec<(bool, bool, [u64; 3])> {
+    let taken = gateway.engine.access().take_usage(usize::MAX).into_iter();
+    let mut counted = Vec::from_iter(taken.map(|usage| {
+        let counts = [usage.requests, usage.errors, usage.rejections];
+        (usage.digest.is_some(), usage.endpoint.is_some(), counts)
+    }));
+    counted.sort_unstable();
+    counted
+}
+
+#[tokio::test]
+async fn a_rejection_by_a_limit_of_the_service_or_of_the_endpoint_counts_once_for_its_key() {
+    let backend = MockBackend::start().await;
+    let limit =
+        json!({"client_max_rate": 1, "every": "1h", "strategy": "header", "key": "Authorization"});
+    for (service, endpoint, expected) in [
+        (
+            json!({"auth/api-keys": {}, "qos/ratelimit/service/redis": limit}),
+            json!({"auth/api-keys": {}}),
+            vec![(true, false, [1, 1, 1]), (true, true, [1, 0, 0])],
+        ),
+        (
+            json!({"auth/api-keys": {}}),
+            json!({"auth/api-keys": {}, "qos/ratelimit/router/redis": limit}),
+            vec![(true, true, [2, 1, 1])],
+        ),
+    ] {
+        let gateway = TestGateway::unconfigured();
+        let document = json!({
+            "version": 3, "host": [format!("http://{}", backend.address)], "extra_config": service,
+            "endpoints": [{"endpoint": "/a", "backend": [{"url_pattern": "/"}], "extra_config": endpoint}],
+        });
+        gateway.apply_document(&document.to_string());
+        gateway.set_key("acme", "k-1", "gold", u64::MAX);
+        assert_eq!(status_with_key(&gateway, "k-1").await, 200);
+        assert_eq!(status_with_key(&gateway, "k-1").await, 429);
+        assert_eq!(take_usage(&gateway), expected, "{document}");
+    }
+}
+
 #[tokio::test]
 async fn only_a_valid_key_with_the_role_reaches_the_backend_and_is_counted() {
     let backend = MockBackend::start().await;
@@ -87,10 +128,12 @@ async fn only_a_valid_key_with_the_role_reaches_the_backend_and_is_counted() {
         assert_eq!(status_with_key(&gateway, key).await, expected, "{key}");
     }
     assert_eq!(backend.request_count(), 2);
-    let usage = gateway.engine.access().take_usage(10);
-    let mut counts: Vec<_> = usage.iter().map(|it| (it.requests, it.errors)).collect();
-    counts.sort_unstable();
-    assert_eq!(counts, [(1, 0), (1, 1)]);
+    let counted = [
+        (false, true, [1, 0, 0]),
+        (true, true, [1, 0, 0]),
+        (true, true, [1, 1, 1]),
+    ];
+    assert_eq!(take_usage(&gateway), counted);
 
     // A key that was imported and then revoked is not revived by its copy in the configuration.
     gateway.set_key("imported", "in-file", "gold", 0);
@@ -166,6 +209,27 @@ async fn importing_and_revoking_a_key_of_the_configuration_cuts_its_open_stream(
     let mut body = response.await.unwrap().into_body();
     assert!(body.frame().await.unwrap().is_ok());
     gateway.set_key("imported", "k-1", "gold", 0);
+    let end = timeout(TEST_TIMEOUT, body.frame()).await.expect("an end");
+    assert!(matches!(end, Some(Err(_))), "{end:?}");
+}
+
+#[tokio::test]
+async fn a_change_of_roles_cuts_a_stream_only_if_its_endpoint_accepts_none_of_the_new_ones() {
+    let extra = json!({"auth/api-keys": {"roles": ["gold", "silver"]}});
+    let endpoint = json!({"output_encoding": "no-op", "timeout": "1h", "extra_config": extra});
+    let gateway = TestGateway::with_endpoint(streaming_backend().await, endpoint);
+    gateway.set_key("acme", "k-1", "gold", u64::MAX);
+    let request = Request::get(gateway.url("/a")).header("authorization", "k-1");
+    let client = Client::builder(TokioExecutor::new()).build_http();
+    let response = client.request(request.body(Empty::<bytes::Bytes>::new()).unwrap());
+    let mut body = response.await.unwrap().into_body();
+    assert!(body.frame().await.unwrap().is_ok());
+
+    gateway.set_key("acme", "k-1", "silver", u64::MAX);
+    let early_end = timeout(std::time::Duration::from_millis(200), body.frame()).await;
+    assert!(early_end.is_err(), "{early_end:?}");
+
+    gateway.set_key("acme", "k-1", "free", u64::MAX);
     let end = timeout(TEST_TIMEOUT, body.frame()).await.expect("an end");
     assert!(matches!(end, Some(Err(_))), "{end:?}");
 }

@@ -105,6 +105,7 @@ fn spawn_tasks(app: &ManagerApp, ports: ManagerListeners) -> JoinSet<anyhow::Res
     ));
     tasks.spawn(control::drive_change_queues(app.nodes.clone()));
     tasks.spawn(control::maintain_access(app.nodes.clone()));
+    tasks.spawn(control::maintain_catalogs(app.nodes.clone()));
     tasks.spawn(health::keep_fresh(api.alarms.clone(), stop()));
     tasks.spawn(collect_evidence(api.alarms.clone(), stop()));
     let alarm_context = api.alarms.clone();

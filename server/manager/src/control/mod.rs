@@ -2,6 +2,7 @@
 
 mod access;
 mod budget;
+mod catalog;
 mod change_queue;
 mod check_runner;
 mod clock_skew;
@@ -47,6 +48,7 @@ use pruning::VersionPruner;
 use seeds::GossipSeeder;
 
 pub use access::maintain_access;
+pub use catalog::maintain_catalogs;
 pub use change_queue::drive_change_queues;
 pub use incidents::record_incidents;
 pub use left_out::{alarm as left_out_alarm, left_out_reason};

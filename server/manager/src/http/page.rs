@@ -1,4 +1,4 @@
-//! Pagination of lists that are sorted by id.
+//! Pagination of lists.
 
 use serde::Deserialize;
 use uuid::Uuid;
@@ -26,4 +26,18 @@ impl<I: PartialOrd + ToString> IdCursorQuery<I> {
         let next = page.last().filter(|_| more).map(|it| id(it).to_string());
         (page, next)
     }
+}
+
+/// Returns one page of a list in any order, and the cursor of the next, which is its offset.
+pub fn offset_page<R>(
+    records: &[R],
+    cursor: Option<usize>,
+    limit: Option<usize>,
+) -> (&[R], Option<String>) {
+    let start = cursor.unwrap_or(0).min(records.len());
+    let end = start + limit.unwrap_or(1_000).clamp(1, 1_000);
+    if end >= records.len() {
+        return (&records[start..], None);
+    }
+    (&records[start..end], Some(end.to_string()))
 }

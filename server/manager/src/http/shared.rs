@@ -10,6 +10,7 @@ use krakend_domain::FleetName;
 use tokio::sync::{Mutex, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
 
 use super::auth::{request_log::RequestLog, signed_out::SignedOutSessions};
+use super::handlers::endpoints::CatalogCache;
 use crate::{rate_limit::RateLimiter, sign_in::IssuerCache};
 
 /// Maximum number of writes that wait for their result at the same time.
@@ -39,6 +40,7 @@ pub struct SharedHttpState {
     pub sign_ins: ConcurrencyLimit,
     pub undos: FleetLocks,
     pub issuers: IssuerCache,
+    pub catalog: CatalogCache,
     pub request_log: RequestLog,
     pub rate_limiter: RateLimiter,
     pub signed_out: SignedOutSessions,
@@ -100,6 +102,7 @@ impl Default for SharedHttpState {
             undos: FleetLocks::default(),
             scrapes: Arc::default(),
             issuers: IssuerCache::default(),
+            catalog: CatalogCache::default(),
             request_log: RequestLog::default(),
             rate_limiter: RateLimiter::default(),
             signed_out: SignedOutSessions::default(),

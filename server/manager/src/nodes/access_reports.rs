@@ -3,13 +3,16 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use krakend_domain::{
-    AccessChange, AccessCommand, AccessList, ApiKeyUsage, ClusterState, Command, Digest, FleetName,
+    AccessChange, AccessCommand, AccessList, CATALOG_LEVEL, ClusterState, Command, FleetName,
     HOUR_MS, MAX_ACCESS_BATCH, Millis, NodeId, NodeState,
 };
-use krakend_proto::{digest_from, node as wire};
+use krakend_proto::node as wire;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::{NodeServiceContext, limited_clients::LimitedClientTable, session::sanitize};
+use super::{
+    NodeServiceContext, limited_clients::LimitedClientTable, pending_usage::PendingUsage,
+    session::sanitize,
+};
 use crate::{clock, propose::propose};
 
 /// Beyond this number, the confirmations of nodes that are gone are dropped.
@@ -35,10 +38,7 @@ pub struct AccessReports {
 
 #[derive(Default)]
 pub(super) struct FleetReports {
-    /// The usage that is not stored yet, only of keys that the fleet has.
-    usage: BTreeMap<Digest, ApiKeyUsage>,
-    /// The key at which the next batch of usage begins.
-    usage_cursor: Digest,
+    usage: PendingUsage,
     pub limited: LimitedClientTable,
 }
 
@@ -80,44 +80,32 @@ impl AccessReports {
         self.fleets.lock()
     }
 
-    /// Takes one batch of usage of each fleet, which bounds the rate of the log. The other keys follow in turn.
+    /// Takes one batch of usage of each fleet, which bounds the rate of the log.
     pub fn take_usage(&self, state: &ClusterState, now: Millis) -> Vec<Command> {
         let mut fleets = self.fleets();
         fleets.retain(|name, _| state.fleet(name).is_some());
-        let commands = fleets.iter_mut().filter_map(|(fleet, reports)| {
+        let mut commands = Vec::new();
+        for (fleet, reports) in fleets.iter_mut() {
             reports.limited.expire(now);
-            let (usage, cursor) = (&mut reports.usage, reports.usage_cursor);
-            let in_turn = usage.range(cursor..).chain(usage.range(..cursor));
-            let batch: Vec<_> = in_turn
-                .take(MAX_ACCESS_BATCH)
-                .map(|(digest, it)| (*digest, *it))
-                .collect();
-            reports.usage_cursor = batch.last()?.0;
-            for (digest, _) in &batch {
-                usage.remove(digest);
+            let mut add = |change| commands.push(access_command(fleet, change, String::new()));
+            let lifetimes = reports.usage.take_lifetimes();
+            if !lifetimes.is_empty() {
+                add(AccessChange::RecordUsage(lifetimes));
             }
-            Some(access_command(
-                fleet,
-                AccessChange::RecordUsage(batch),
-                String::new(),
-            ))
-        });
-        commands.collect()
+            let days = reports
+                .usage
+                .take_days(|slot| state.usage_slot_bytes(fleet, slot));
+            if !days.is_empty() && state.meta().feature_level >= CATALOG_LEVEL {
+                add(AccessChange::RecordDailyUsage(days));
+            }
+        }
+        commands
     }
 }
 
 impl FleetReports {
     fn add(&mut self, list: &AccessList, report: &wire::AccessReport, now: Millis) {
-        for usage in &report.usage {
-            let digest = digest_from("digest", &usage.digest).ok();
-            if let Some(digest) = digest.filter(|it| list.get(it).is_some()) {
-                self.usage.entry(digest).or_default().add(ApiKeyUsage {
-                    requests: usage.requests,
-                    errors: usage.errors,
-                    last_used_ms: usage.last_used_ms,
-                });
-            }
-        }
+        self.usage.add(list, report, now);
         self.limited.add(&report.limited, now);
     }
 }

@@ -21,6 +21,7 @@ mod missing_fleets;
 mod node_relay;
 mod operations;
 mod orders;
+mod pending_usage;
 mod profiles;
 mod registration;
 mod rejections;

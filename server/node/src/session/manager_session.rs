@@ -399,7 +399,7 @@ impl ManagerSession<'_> {
         let since = *state.leaving_since.get_or_insert_with(Instant::now);
         let done = *self.node.spool.pending().borrow() == 0;
         if done || since.elapsed() > STATISTICS_TIMEOUT {
-            self.send_access_report(self.take_usage(), state)?;
+            self.flush_usage(state)?;
             state.goodbye_at = Some(Instant::now());
             self.node.sent_goodbye.store(true, Ordering::Relaxed);
             let request_samples = request_samples::archive(self.node.runtime.sampler()).into();

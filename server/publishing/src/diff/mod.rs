@@ -4,6 +4,7 @@ mod backend_pairs;
 mod bundle;
 mod consequences;
 mod declarable;
+mod definitions;
 mod digests;
 mod endpoints;
 mod files;
@@ -25,6 +26,7 @@ use serde_json::Value;
 
 pub use consequences::{Consequence, ConsequenceKind, FleetUsage, consequences};
 pub use declarable::declarable;
+pub use definitions::{EndpointDefinition, EndpointDefinitions, endpoint_definitions};
 pub use digests::{DocumentDigests, DocumentPart};
 pub use files::{file_diffs, list_lines};
 pub use impact::impact;
@@ -72,6 +74,7 @@ fn service_level_changes(old: &Value, new: &Value) -> Vec<ConfigurationChange> {
             endpoint: None,
             details: vec![leaf.format_values()],
             protection: None,
+            callers: None,
         })
         .collect()
 }

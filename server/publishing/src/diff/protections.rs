@@ -4,7 +4,7 @@
 use krakend_api::EndpointProtection;
 use krakend_document::matcher::{MatchMode, RouteTransfers, pair_endpoints};
 use krakend_document::{
-    EndpointKey, NamespaceEffect, ProtectionChanges, endpoint_key, namespaces_of,
+    EndpointKey, NamespaceEffect, ProtectionChanges, endpoint_key, is_access_check, namespaces_of,
 };
 use serde_json::Value;
 
@@ -13,12 +13,10 @@ use super::normalized::NormalizedDocument;
 pub(super) fn protection_of(endpoint: &Value) -> EndpointProtection {
     use NamespaceEffect::{Access, RateLimit, Rule, Schema};
     let mut protection = EndpointProtection::default();
-    for name in namespaces_of(endpoint).into_keys() {
+    for (name, options) in namespaces_of(endpoint) {
         match NamespaceEffect::of(name) {
-            // It tells bots from browsers, and not one client from another.
-            Access if name == "security/bot-detector" => protection.limits.push(name.into()),
-            Access => protection.access.push(name.into()),
-            RateLimit | Rule | Schema => protection.limits.push(name.into()),
+            _ if is_access_check(name, options) => protection.access.push(name.into()),
+            Access | RateLimit | Rule | Schema => protection.limits.push(name.into()),
             _ => {}
         }
     }

@@ -170,6 +170,8 @@ fn kind_label(key: &RecordKey) -> &'static str {
         RecordKey::SignInProvider(_) | RecordKey::SignInRule(_) | RecordKey::RuleCombination => {
             "sign-in"
         }
+        RecordKey::KeyUsage(_) | RecordKey::KeyUsageStart => "usage of API keys",
+        RecordKey::Endpoint(..) | RecordKey::CatalogProgress(_) => "histories of endpoints",
         RecordKey::InputUsage(..) => "names in use",
         RecordKey::RequiredDeclarations(_)
         | RecordKey::Enforcement(_)

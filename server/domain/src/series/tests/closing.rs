@@ -3,8 +3,6 @@
 use super::*;
 use crate::series::compact::{compact, expand, is_compact};
 
-const DAY_MS: u64 = 24 * HOUR_MS;
-
 /// Endpoints whose latencies spread over about fifty bins, with `requests` requests each.
 fn busy_endpoints(count: usize, requests: u64) -> Vec<EndpointSample> {
     let latencies: Vec<f64> = (0..requests)

@@ -3,7 +3,6 @@
 use super::*;
 
 const DAYS: u64 = 5;
-const DAY_MS: u64 = 24 * HOUR_MS;
 
 fn many_endpoints() -> Vec<EndpointSample> {
     let names = (0..400).map(|index| format!("/endpoint/{index}"));

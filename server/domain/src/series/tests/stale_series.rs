@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use super::*;
 
-const DAY_MS: u64 = 24 * HOUR_MS;
 /// The last level at which a total holds 2,000 endpoints. The rules are the same for the later, larger limit.
 const SMALL_TOTAL_LEVEL: u32 = 13;
 

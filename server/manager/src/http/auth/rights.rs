@@ -117,6 +117,13 @@ impl ApiCaller {
         })
     }
 
+    /// Whether the caller may read the names of the fleet's API keys, which no token does outside its fleets.
+    pub fn may_see_api_keys(&self, fleet: &FleetName) -> bool {
+        self.grants
+            .iter()
+            .any(|grant| grant.covers(Some(fleet.as_str())))
+    }
+
     /// Whether the caller may read a team's secrets and its clients' data.
     pub fn may_inspect_team(&self, fleet: &FleetName, team: &str) -> bool {
         self.grants_that_see(Some(fleet.as_str()))

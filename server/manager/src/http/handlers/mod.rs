@@ -14,6 +14,7 @@ pub mod cookie;
 pub mod difference;
 pub mod discovery;
 pub mod embedded_features;
+pub mod endpoints;
 pub mod events;
 pub mod feature_level;
 pub mod fleets;

@@ -110,20 +110,19 @@ fn unmatched(
 }
 
 /// Runs on the blocking pool, because the first budget after a change reads 30 days of statistics.
-async fn describe(
+pub async fn describe(
     api: &Arc<ApiContext>,
     state: &ClusterState,
     fleet: &FleetName,
-    only: Option<&str>,
+    only: Option<Vec<String>>,
 ) -> Result<Vec<api::Objective>, ApiError> {
     let api = api.clone();
     let state = state.clone();
     let fleet = fleet.clone();
-    let only = only.map(str::to_owned);
     run_blocking(move || {
         let selected = state
             .objectives(&fleet)
-            .filter(|(name, _)| only.as_ref().is_none_or(|only| only == *name));
+            .filter(|(name, _)| only.as_ref().is_none_or(|only| only.contains(name)));
         let described = selected.map(|(name, objective)| api::Objective {
             name: name.clone(),
             team: objective
@@ -146,7 +145,9 @@ async fn describe_one(
     fleet: &FleetName,
     name: &str,
 ) -> Result<api::Objective, ApiError> {
-    let found = describe(api, state, fleet, Some(name)).await?.pop();
+    let found = describe(api, state, fleet, Some(vec![name.into()]))
+        .await?
+        .pop();
     found.ok_or_else(|| not_found(ResourceKey::Objective(fleet.clone(), name.into())))
 }
 

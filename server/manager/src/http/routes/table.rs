@@ -5,10 +5,10 @@ use super::{Operation, RouteOption};
 use crate::http::{
     auth::permission::{Permission, Scope},
     handlers::{
-        access::{self, api_keys, revocations},
+        access::{self, api_key_list, api_keys, revocations, usage},
         audit, audit_feed, budget, bundles, changes, clock, configuration, cookie, difference,
-        discovery, embedded_features, events, feature_level, fleets, format, group, incidents,
-        installation, join_tokens, keyring, licensing, managers, measurements, nodes,
+        discovery, embedded_features, endpoints, events, feature_level, fleets, format, group,
+        incidents, installation, join_tokens, keyring, licensing, managers, measurements, nodes,
         notifications, objectives, operations, promotion, requests, restart, restore, rollout,
         secret, sign_in, silences, snapshot,
         staged::{self, checks, declarations, enforcement, judge, policy},
@@ -151,6 +151,10 @@ operations! {
         get "/v1/nodes/{id}/log-level" => operations::node_log_level, Inspect in Node;
         put "/v1/nodes/{id}/log-level" => operations::set_node_log_level, Operate in Node;
     }
+    "Endpoints" {
+        get "/v1/fleets/{fleet}/endpoints" => endpoints::list, Read in Fleet;
+        get "/v1/fleets/{fleet}/endpoint" => endpoints::show, Read in Fleet;
+    }
     "Traffic" {
         get "/v1/statistics" => statistics::query, Read in Filtered;
         get "/v1/failures" => requests::failures, Read in Fleet;
@@ -158,11 +162,14 @@ operations! {
         get "/v1/fleets/{fleet}/limited-clients" => access::status::limited_clients, Inspect in FleetClients;
     }
     "API keys" {
-        get "/v1/fleets/{fleet}/api-keys" => api_keys::list, Read in FleetClients;
+        get "/v1/fleets/{fleet}/api-keys" => api_key_list::list, Read in FleetClients;
         post "/v1/fleets/{fleet}/api-keys" => api_keys::create, Operate in Fleet;
         get "/v1/fleets/{fleet}/api-keys/{name}" => api_keys::show, Read in FleetClients;
         delete "/v1/fleets/{fleet}/api-keys/{name}" => api_keys::revoke, Operate in Fleet;
         post "/v1/fleets/{fleet}/api-keys/{name}/rotate" => api_keys::rotate, Operate in Fleet;
+        put "/v1/fleets/{fleet}/api-keys/{name}/roles" => api_keys::set_roles, Operate in Fleet;
+        get "/v1/fleets/{fleet}/api-keys/{name}/usage" => usage::show, Read in FleetClients;
+        get "/v1/fleets/{fleet}/api-key-usage" => usage::export, Read in FleetClients;
         post "/v1/fleets/{fleet}/api-key-imports" => api_keys::import, Operate in Fleet;
         get "/v1/fleets/{fleet}/revocations" => revocations::list, Inspect in FleetClients;
         post "/v1/fleets/{fleet}/revocations" => revocations::add, Operate in Fleet;

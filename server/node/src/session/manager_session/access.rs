@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use krakend_gateway::KeyUsage;
 use krakend_gateway::samples::SampleDetail;
 use krakend_proto::node as wire;
 use krakend_proto::node::node_message::Message as Outbound;
@@ -12,8 +13,9 @@ use crate::session::SessionEndReason;
 use crate::session::state::SessionState;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
-/// Keeps a report below 1 MB.
-const MAX_REPORTED_KEYS: usize = 10_000;
+const MAX_USAGE_BYTES: usize = 900_000;
+/// A node that stops sends up to this many reports at once.
+const MAX_FINAL_REPORTS: usize = 8;
 
 impl ManagerSession<'_> {
     /// The gateway has the changes when this returns, and so before it gets a version that the manager sends after them.
@@ -55,7 +57,15 @@ impl ManagerSession<'_> {
         self.send_access_report(report, state)
     }
 
-    pub(super) fn send_access_report(
+    /// Reports the remaining usage before the node stops.
+    pub(super) fn flush_usage(&self, state: &SessionState) -> Result<(), SessionEndReason> {
+        for _ in 0..MAX_FINAL_REPORTS {
+            self.send_access_report(self.take_usage(), state)?;
+        }
+        Ok(())
+    }
+
+    fn send_access_report(
         &self,
         report: wire::AccessReport,
         state: &SessionState,
@@ -66,15 +76,9 @@ impl ManagerSession<'_> {
         state.send(Outbound::AccessReport(report))
     }
 
-    pub(super) fn take_usage(&self) -> wire::AccessReport {
+    fn take_usage(&self) -> wire::AccessReport {
         let runtime = &self.node.runtime;
-        let usage = runtime.access().take_usage(MAX_REPORTED_KEYS).into_iter();
-        let usage = usage.map(|it| wire::ApiKeyUsage {
-            digest: it.digest.to_vec().into(),
-            requests: it.requests,
-            errors: it.errors,
-            last_used_ms: it.last_used_ms,
-        });
+        let usage = runtime.access().take_usage(MAX_USAGE_BYTES);
         let shows_clients = self.node.settings.request_samples.detail == SampleDetail::Full;
         let limited = runtime.limiter().limited.take().into_iter();
         let limited = limited.map(|it| wire::LimitedClient {
@@ -88,9 +92,26 @@ impl ManagerSession<'_> {
             requests: it.requests,
         });
         wire::AccessReport {
-            usage: usage.collect(),
+            names_endpoints: !usage.is_empty(),
+            usage: usage.into_iter().map(usage_to_wire).collect(),
             limited: limited.collect(),
             retained: Vec::new(),
         }
     }
+}
+
+fn usage_to_wire(usage: KeyUsage) -> wire::ApiKeyUsage {
+    let mut reported = wire::ApiKeyUsage {
+        digest: usage.digest.map(Vec::from).unwrap_or_default().into(),
+        requests: usage.requests,
+        errors: usage.errors,
+        rejections: usage.rejections,
+        last_used_ms: usage.last_used_ms,
+        ..wire::ApiKeyUsage::default()
+    };
+    if let Some(endpoint) = usage.endpoint {
+        reported.method.clone_from(&endpoint.method);
+        reported.path.clone_from(&endpoint.path);
+    }
+    reported
 }

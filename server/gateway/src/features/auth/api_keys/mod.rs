@@ -16,7 +16,9 @@ use serde_json::Value;
 
 use super::identity_headers::remove_in_any_spelling;
 use super::validator::{self, TokenLocation};
-use crate::access::{AccessStore, ApiKey, KeyDigest};
+use crate::access::{
+    AcceptedRoles, AccessStore, ApiKey, KeyDigest, KeyRequest, KeyedEndpoint, RequestOutcome,
+};
 use crate::base::clock::wall_clock_ms;
 use crate::config::{EndpointConfig, ServiceConfig};
 use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
@@ -30,8 +32,6 @@ use source::{KeyLocation, KeySource};
 pub use source::{QueryRedactor, key_in_header};
 
 pub const NAMESPACE: &str = "auth/api-keys";
-/// The propagated role on an endpoint that requires none.
-const ANY_ROLE: HeaderValue = HeaderValue::from_static("ANY");
 
 /// The keys of the node's store and of the configuration.
 pub struct KnownKeys {
@@ -58,6 +58,16 @@ impl KnownKeys {
             Some(FoundKey { key, configured })
         })
     }
+
+    /// Counts a request that a limit of the service rejects before an endpoint has checked its key.
+    pub(crate) fn count_early_rejection(&self, key: &Arc<ApiKey>) {
+        self.store.usage.record(KeyRequest {
+            key: Some(key),
+            endpoint: None,
+            time_ms: wall_clock_ms(),
+            outcome: RequestOutcome::Rejection,
+        });
+    }
 }
 
 pub(crate) struct FoundKey {
@@ -69,8 +79,8 @@ pub(crate) struct FoundKey {
 struct ApiKeyLayer {
     source: KeySource,
     keys: KnownKeys,
-    /// The accepted roles, each with its value for the role header. If there are none, every key is accepted.
-    roles: Vec<(String, HeaderValue)>,
+    endpoint: Arc<KeyedEndpoint>,
+    roles: Arc<AcceptedRoles>,
     /// Set if a token may take the key's place.
     token: Option<TokenLocation>,
     next: NextResponder,
@@ -118,10 +128,15 @@ pub fn wrap(
     let source = KeySource::resolve(&service.location, &options.location, &mut diagnostics);
     diagnostics.ensure_no_errors()?;
     let every = Duration::from_secs(1);
+    let (method, path) = context.route().unwrap_or_default();
     Ok(Arc::new(ApiKeyLayer {
         source,
         keys: KnownKeys::new(context),
-        roles: options.roles,
+        endpoint: Arc::new(KeyedEndpoint {
+            method: method.into(),
+            path: path.into(),
+        }),
+        roles: Arc::new(AcceptedRoles(options.roles)),
         token: context.endpoint.and_then(validator::optional_token),
         next: shared::limit_each_api_key(options.client_max_rate, every, next, context),
     }))
@@ -185,13 +200,13 @@ impl ApiKeyLayer {
         true
     }
 
-    /// The key's first role that the endpoint accepts.
-    fn matching_role(&self, key: &ApiKey) -> Option<HeaderValue> {
-        if self.roles.is_empty() {
-            return Some(ANY_ROLE);
-        }
-        let accepted = |role: &String| self.roles.iter().find(|it| it.0 == *role);
-        key.roles.iter().find_map(accepted).map(|it| it.1.clone())
+    fn count(&self, key: &Arc<ApiKey>, time_ms: u64, outcome: RequestOutcome) {
+        self.keys.store.usage.record(KeyRequest {
+            key: Some(key),
+            endpoint: Some(&self.endpoint),
+            time_ms,
+            outcome,
+        });
     }
 }
 
@@ -204,8 +219,8 @@ impl Responder for ApiKeyLayer {
         let Some(FoundKey { key, configured }) = self.find_key(&mut request, now_ms) else {
             return unauthorized(RejectionReason::ApiKey);
         };
-        let Some(role) = self.matching_role(&key) else {
-            key.record_request(now_ms, true);
+        let Some(role) = key.matching_role(&self.roles) else {
+            self.count(&key, now_ms, RequestOutcome::Rejection);
             return unauthorized(RejectionReason::ApiKeyRole);
         };
         if let Some(header) = &self.keys.service.role_header {
@@ -218,8 +233,9 @@ impl Responder for ApiKeyLayer {
         }
         request.credentials.api_key = Some(key.clone());
         request.credentials.configured_key = configured;
+        request.credentials.accepted_roles = Some(self.roles.clone());
         let counted = self.next.respond(request).inspect(move |response| {
-            key.record_request(now_ms, response.status().as_u16() >= 400);
+            self.count(&key, now_ms, RequestOutcome::of(response));
         });
         counted.boxed()
     }

@@ -139,7 +139,7 @@ impl ServiceOptions {
         // The name must be the same on all nodes and in all versions, because it names the key's rate limits.
         let fingerprint = KeyHash::Sha256.digest("", &digest);
         let name = hex::encode(&fingerprint[..6]);
-        let key = ApiKey::new(format!("#{name}"), roles, u64::MAX);
+        let key = ApiKey::new(None, format!("#{name}"), roles, u64::MAX);
         if self.keys.insert(digest, key).is_some() {
             reader.warn(&pointer, "this key is listed twice; only these roles count");
         }

@@ -11,14 +11,14 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    AccessChange, AccessList, AccessRecord, AccessSubject, CommandError, Digest, MAX_ACCESS_BATCH,
-    Millis, NewApiKey, WatchTopic, api_key_digest,
+    AccessChange, AccessList, AccessRecord, CommandError, Digest, MAX_ACCESS_BATCH, Millis,
+    NewApiKey, WatchTopic, api_key_digest,
 };
 use serde::Deserialize;
 use utoipa::IntoParams;
 use uuid::Uuid;
 
-use super::{AccessListQuery, bad_cursor, validation};
+use super::validation;
 use crate::{
     clock::{group_time_ms, rfc3339},
     http::{
@@ -42,14 +42,7 @@ fn now_ms(api: &ApiContext) -> Millis {
     api.group.inspect(group_time_ms)
 }
 
-fn roles_of(record: &AccessRecord) -> &[String] {
-    match &record.entry.subject {
-        AccessSubject::ApiKey { roles, .. } => roles,
-        AccessSubject::Revocation { .. } => &[],
-    }
-}
-
-fn to_api(list: &AccessList, record: &AccessRecord, now: Millis) -> api::ApiKey {
+pub(super) fn to_api(list: &AccessList, record: &AccessRecord, now: Millis) -> api::ApiKey {
     let (entry, usage) = (&record.entry, list.usage(&record.entry.digest));
     let name = entry.key_name().unwrap_or_default();
     let mut later = list
@@ -58,7 +51,7 @@ fn to_api(list: &AccessList, record: &AccessRecord, now: Millis) -> api::ApiKey 
     api::ApiKey {
         id: record.id,
         name: name.into(),
-        roles: roles_of(record).to_vec(),
+        roles: entry.roles().to_vec(),
         status: match entry.cancelled_ms {
             Some(_) => api::ApiKeyStatus::Revoked,
             None if !entry.is_active(now) => api::ApiKeyStatus::Expired,
@@ -76,55 +69,8 @@ fn to_api(list: &AccessList, record: &AccessRecord, now: Millis) -> api::ApiKey 
         requests: usage.requests,
         errors: usage.errors,
         last_used_at: (usage.requests > 0).then(|| rfc3339(usage.last_used_ms)),
+        recent: None,
     }
-}
-
-/// List a fleet's API keys
-///
-/// The keys in the fleet's configuration are not listed. A change of their usage alone does not end a blocking read.
-#[utoipa::path(
-    get,
-    path = "/v1/fleets/{fleet}/api-keys",
-    operation_id = "list_api_keys",
-    params(common::Fleet, AccessListQuery, common::LongLimit, common::Read),
-    responses((status = 200, body = api::ApiKeyList)),
-)]
-pub async fn list(
-    State(api): State<Arc<ApiContext>>,
-    FleetPath(fleet): FleetPath,
-    Query(query): Query<AccessListQuery>,
-    read: ReadOptions,
-) -> Result<Response, ApiError> {
-    let (name, after) = match &query.cursor {
-        Some(cursor) => {
-            let (name, id) = cursor.split_once('/').ok_or_else(bad_cursor)?;
-            (name, id.parse::<u64>().map_err(|_| bad_cursor())?)
-        }
-        None => ("", 0),
-    };
-    let view = read_state(&api, &read, &[WatchTopic::Access]).await?;
-    require_fleet(&view.state, &fleet)?;
-    let (list, now) = (view.state.access_list(&fleet), group_time_ms(&view.state));
-    let matching = list.keys_from(name, after.saturating_add(1)).filter(|it| {
-        let AccessSubject::ApiKey { name, roles } = &it.entry.subject else {
-            return false;
-        };
-        query.matches(
-            it.entry.is_active(now),
-            [name, &it.suffix].into_iter().chain(roles),
-        )
-    });
-    let (page, next_cursor) = query.page(matching, |it| {
-        format!("{}/{}", it.entry.key_name().unwrap_or_default(), it.id)
-    });
-    let api_keys = page.into_iter().map(|it| to_api(&list, it, now)).collect();
-    Ok(json_response(
-        &view,
-        api::ApiKeyList {
-            api_keys,
-            next_cursor,
-        },
-    ))
 }
 
 /// Returns the nonce of a new key, its digest and its suffix.
@@ -230,6 +176,35 @@ pub async fn rotate(
         .change_access(&fleet, change, [b"rotate key", name.as_bytes(), &body])
         .await?;
     new_key_response(&write.api, &written, &list)
+}
+
+/// Change an API key's roles
+///
+/// Changes all valid keys with this name. A stream or WebSocket is closed if its endpoint accepts none of the new roles. Needs
+/// feature level 14.
+#[utoipa::path(
+    put,
+    path = "/v1/fleets/{fleet}/api-keys/{name}/roles",
+    operation_id = "set_api_key_roles",
+    params(common::Fleet, ("name" = String, Path, example = "acme"), common::Write),
+    request_body(content = api::ApiKeyRolesRequest),
+    responses((status = 200, body = api::AccessRevision)),
+)]
+pub async fn set_roles(
+    FleetItemPath(fleet, name): FleetItemPath,
+    write: WriteRequest,
+    body: Bytes,
+) -> Result<Response, ApiError> {
+    let request: api::ApiKeyRolesRequest = parse_json_object(&body, "{\"roles\"}")?;
+    let change = AccessChange::SetRoles {
+        name: validation::key_name(&name)?,
+        roles: validation::roles(&request.roles)?,
+    };
+    let (written, list) = write
+        .change_access(&fleet, change, [b"set roles", name.as_bytes(), &body])
+        .await?;
+    let revision = list.meta().revision;
+    Ok(written.with_headers(Json(api::AccessRevision { revision }).into_response()))
 }
 
 #[derive(Debug, Deserialize, IntoParams)]

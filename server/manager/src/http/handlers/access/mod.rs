@@ -1,8 +1,11 @@
 //! Handlers for a fleet's API keys and revocations, and for what its nodes report about them.
 
+pub mod api_key_list;
 pub mod api_keys;
+mod csv;
 pub mod revocations;
 pub mod status;
+pub mod usage;
 mod validation;
 
 use krakend_domain::{AccessChange, AccessList, FleetName};
@@ -33,7 +36,7 @@ pub struct AccessListQuery {
 }
 
 impl AccessListQuery {
-    fn matches<'t>(&self, is_active: bool, mut texts: impl Iterator<Item = &'t String>) -> bool {
+    fn matches<'t>(&self, is_active: bool, mut texts: impl Iterator<Item = &'t str>) -> bool {
         let search = self.search.as_deref().unwrap_or_default().trim();
         (is_active || self.all == Some(true)) && texts.any(|it| it.contains(search))
     }

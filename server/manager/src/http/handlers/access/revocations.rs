@@ -73,7 +73,7 @@ pub async fn list(
         .revocations_before(before)
         .filter(|it| match &it.entry.subject {
             AccessSubject::Revocation { claim, value } => {
-                query.matches(it.entry.is_active(now), [claim, value].into_iter())
+                query.matches(it.entry.is_active(now), [claim.as_str(), value].into_iter())
             }
             AccessSubject::ApiKey { .. } => false,
         });

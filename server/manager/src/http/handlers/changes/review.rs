@@ -72,6 +72,7 @@ pub async fn show(
                 method: method.clone(),
                 endpoint: endpoint.clone(),
                 requests: 0,
+                callers: difference.callers.clone(),
             });
         }
     }

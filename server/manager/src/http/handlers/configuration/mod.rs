@@ -353,11 +353,8 @@ fn too_large(reason: String) -> ApiError {
 }
 
 pub fn check_document_memory(settings: &ManagerConfig, body: &[u8]) -> Result<(), ApiError> {
-    if body.len() < LARGE_DOCUMENT_BYTES {
-        return Ok(());
-    }
-    let required_bytes = memory::required_for_document(body);
-    if required_bytes > settings.memory_limit_bytes {
+    if !memory::fits_document(settings.memory_limit_bytes, body) {
+        let required_bytes = memory::required_for_document(body);
         return Err(too_large(format!(
             "checking and comparing this document needs a manager with {} MiB of memory, and {} has {} MiB: give the managers more, or split the fleet",
             required_bytes.div_ceil(1 << 20),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use krakend_api as api;
 use krakend_bundle::FileRef;
-use krakend_domain::{ClusterState, FleetName};
+use krakend_domain::{ClusterState, CountedEndpoint, FleetName};
 use krakend_teams::TeamEndpoints;
 use serde_json::Value;
 
@@ -17,12 +17,15 @@ use crate::{
     http::{
         ApiContext,
         auth::{caller::ApiCaller, permission::Permission},
-        handlers::configuration,
+        handlers::{access::usage::describe_callers, configuration},
         problem::ApiError,
     },
     publishing::{FleetComposer, certificates::certificate_warnings},
     settings::ManagerConfig,
 };
+
+/// The endpoint's own page has the other callers.
+const MAX_NAMED_CALLERS: usize = 20;
 
 /// Two documents to compare, and how much of them the caller may see.
 pub struct DiffRequest {
@@ -37,6 +40,7 @@ pub struct DiffRequest {
     pub(super) hides_secrets: bool,
     pub(super) shows_files: bool,
     shows_client_names: bool,
+    shows_api_keys: bool,
     /// The lines around each change in the unified diff, or `None` for all.
     pub context: Option<usize>,
 }
@@ -59,6 +63,7 @@ impl DiffRequest {
             to_fleet: None,
             hides_secrets: true,
             shows_client_names: caller.may_see_clients(&composer.fleet),
+            shows_api_keys: caller.may_see_api_keys(&composer.fleet),
             shows_files: caller.may(Permission::Inspect),
             context: None,
         }
@@ -149,6 +154,9 @@ impl DiffRequest {
         }
         let mut difference = diff::structural(&old, &new);
         diff::list_lines(&mut difference.changes, &files);
+        if self.to.is_none() && self.shows_api_keys {
+            self.add_callers(&mut difference.changes);
+        }
         let new_name = match (self.to, &self.to_fleet) {
             (None, _) => "the document".into(),
             (Some(number), None) => format!("v{number}"),
@@ -182,6 +190,16 @@ impl DiffRequest {
                 declarable
             },
         })
+    }
+
+    /// Names the API keys that still call each removed endpoint.
+    fn add_callers(&self, changes: &mut [api::ConfigurationChange]) {
+        let removed = Vec::from_iter(changes.iter().filter_map(removed_endpoint));
+        let mut callers = describe_callers(&self.state, &self.fleet, &removed, MAX_NAMED_CALLERS);
+        for change in changes {
+            change.callers =
+                removed_endpoint(change).and_then(|endpoint| callers.remove(&endpoint));
+        }
     }
 
     fn consequences(
@@ -222,6 +240,16 @@ impl DiffRequest {
             text
         })
     }
+}
+
+fn removed_endpoint(change: &api::ConfigurationChange) -> Option<CountedEndpoint> {
+    if change.kind != api::ChangeKind::Removed {
+        return None;
+    }
+    Some(CountedEndpoint::new(
+        change.method.as_ref()?,
+        change.endpoint.as_ref()?,
+    ))
 }
 
 fn parse(text: &[u8]) -> Result<Value, ApiError> {

@@ -122,6 +122,18 @@ impl ClientStrategy {
 }
 
 impl ClientIdentifier {
+    /// Counts a rejected request for its API key, unless the endpoint's key check is going to.
+    pub fn count_rejection(&self, request: &ClientRequest) {
+        if let Self::Credential {
+            keys: Some(keys), ..
+        } = self
+            && request.credentials.api_key.is_none()
+            && let Some(ClientId::ApiKey(key)) = self.identify(request)
+        {
+            keys.count_early_rejection(&key);
+        }
+    }
+
     /// Returns `None` if the request lacks the header or parameter.
     pub fn identify<'r>(&self, request: &'r ClientRequest) -> Option<ClientId<'r>> {
         let headers = &request.parts.headers;

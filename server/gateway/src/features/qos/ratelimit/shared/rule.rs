@@ -170,6 +170,9 @@ pub async fn respond_within(
                 }
                 decision => {
                     refund(&taken);
+                    if let Some(identifier) = identifier {
+                        identifier.count_rejection(&request);
+                    }
                     return rejection(quota, decision, identifier.is_some());
                 }
             }

@@ -1,0 +1,129 @@
+//! API types for the usage of API keys. Days are UTC days, written as `2027-01-05`.
+
+use serde::{Deserialize, Serialize};
+
+/// The header with the time from which an export has rows.
+pub const USAGE_SINCE_HEADER: &str = "x-usage-since";
+
+/// The requests with a valid key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct UsageCounts {
+    pub requests: u64,
+    /// The requests that got a status of 400 or above.
+    pub errors: u64,
+    /// The errors that are the gateway's rejections, as for a missing role or a rate limit.
+    pub rejections: u64,
+}
+
+/// Response of `GET /v1/fleets/{fleet}/api-keys/{name}/usage`. It covers all keys that have had the name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct ApiKeyUsage {
+    pub name: String,
+    pub totals: UsageCounts,
+    /// The start of `days`, which is later than the period's if the history is shorter.
+    pub since: String,
+    /// Oldest first, including those without requests.
+    pub days: Vec<DailyUsage>,
+    /// The start of `endpoints`, which have a shorter history than `days`.
+    pub endpoints_since: String,
+    /// The busiest 1,000.
+    pub endpoints: Vec<KeyEndpointUsage>,
+    /// The requests since `endpoints_since` that are in none of `endpoints`. If there are any, those are a lower bound.
+    pub unlisted_requests: u64,
+}
+
+/// A key's requests on one day.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct DailyUsage {
+    pub day: String,
+    pub counts: UsageCounts,
+}
+
+/// A key's requests to one endpoint.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct KeyEndpointUsage {
+    pub method: String,
+    pub endpoint: String,
+    pub counts: UsageCounts,
+    pub last_day: String,
+}
+
+/// The API keys that have called an endpoint in the last 30 days.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct EndpointCallers {
+    /// Later than 30 days ago if the history is shorter.
+    pub since: String,
+    /// The busiest ones.
+    pub keys: Vec<EndpointCaller>,
+    /// The number of named keys, including those beyond `keys`.
+    pub key_count: u64,
+    /// The requests with keys from the configuration, or with keys beyond the limit of names.
+    pub unnamed_requests: u64,
+    /// False if a key may be missing, and its counts too low.
+    pub is_complete: bool,
+}
+
+/// One key's requests to an endpoint.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct EndpointCaller {
+    pub name: String,
+    pub counts: UsageCounts,
+    pub last_day: String,
+}
+
+impl ApiKeyUsage {
+    /// One sentence on what `endpoints` lacks, unless it is complete.
+    #[must_use]
+    pub fn approximation(&self) -> Option<String> {
+        if self.unlisted_requests == 0 {
+            return None;
+        }
+        Some(format!(
+            "The endpoints of {} more requests are unknown: a limit of the service rejected them, or they were beyond the limit of names.",
+            self.unlisted_requests
+        ))
+    }
+}
+
+impl EndpointCallers {
+    /// One sentence on what the list lacks, unless it is complete.
+    #[must_use]
+    pub fn approximation(&self) -> Option<String> {
+        match self.unnamed_requests {
+            _ if self.is_complete => None,
+            0 => Some(
+                "Keys may be missing: some nodes did not report endpoints, as before release 0.4."
+                    .into(),
+            ),
+            requests => Some(format!(
+                "Keys are missing: those of {requests} more requests are in the configuration, or beyond the limit of names."
+            )),
+        }
+    }
+
+    /// Names up to `limit` keys, as in `called by acme, globex and 3 more keys`. `None` if no key is known to call it.
+    #[must_use]
+    pub fn describe(&self, limit: usize) -> Option<String> {
+        let listed = Vec::from_iter(self.keys.iter().take(limit).map(|key| key.name.as_str()));
+        if listed.is_empty() && self.unnamed_requests == 0 {
+            return None;
+        }
+        if listed.is_empty() {
+            return Some("called with API keys that are not named".into());
+        }
+        let more = self.key_count.saturating_sub(listed.len() as u64);
+        let others = match (more, self.is_complete) {
+            (0, true) => String::new(),
+            (0, false) => " and possibly other keys".into(),
+            (_, true) => format!(" and {more} more"),
+            (_, false) => format!(" and at least {more} more"),
+        };
+        Some(format!("called by {}{others}", listed.join(", ")))
+    }
+}

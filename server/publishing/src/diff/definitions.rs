@@ -1,0 +1,122 @@
+//! Reduces a document to what the catalogue shows of each endpoint.
+
+use std::collections::BTreeMap;
+
+use krakend_api::{EndpointBackend, EndpointProtection};
+use krakend_document::{backends, service_access_checks};
+use krakend_domain::{CountedEndpoint, Digest};
+use krakend_gateway::url_pattern_label;
+use serde_json::{Value, json};
+
+use super::hosts::host_sets;
+use super::normalized::NormalizedDocument;
+use super::protections::protection_of;
+use crate::document::canonical_digest;
+
+pub type EndpointDefinitions = BTreeMap<CountedEndpoint, EndpointDefinition>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EndpointDefinition {
+    /// Changes with the endpoint's options, with its bundled files, and with the hosts that it
+    /// takes from the service.
+    pub digest: Digest,
+    pub protection: EndpointProtection,
+    pub backends: Vec<EndpointBackend>,
+    /// Whether nodes count its requests under the path that the document has.
+    pub is_counted: bool,
+}
+
+pub fn endpoint_definitions(document: Value) -> EndpointDefinitions {
+    let document = NormalizedDocument::with_defaults(document);
+    let service_checks = service_access_checks(&document.root);
+    let mut definitions = BTreeMap::new();
+    for ((path, method), endpoint) in &document.endpoints {
+        let hosts = host_sets(endpoint, &document.root);
+        let mut protection = protection_of(endpoint);
+        for check in &service_checks {
+            protection.access.push(format!("{check} of the service"));
+        }
+        let digest = canonical_digest(&json!([endpoint, hosts])).unwrap_or_default();
+        let described = backends(endpoint).zip(hosts).map(|(backend, hosts)| {
+            let own_method = backend["method"].as_str().filter(|own| !own.is_empty());
+            EndpointBackend {
+                method: own_method.unwrap_or(method).to_uppercase(),
+                url_pattern: url_pattern_label(backend["url_pattern"].as_str().unwrap_or_default()),
+                hosts: hosts.into_iter().collect(),
+            }
+        });
+        let definition = EndpointDefinition {
+            digest,
+            protection,
+            backends: described.collect(),
+            is_counted: !krakend_bundle::has_reference(path),
+        };
+        definitions.insert(CountedEndpoint::new(method, path), definition);
+    }
+    definitions
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn definition(service: Value, endpoint: Value) -> EndpointDefinition {
+        let mut document = service;
+        document["endpoints"] = json!([endpoint]);
+        let mut definitions = endpoint_definitions(document);
+        definitions.pop_first().expect("an endpoint").1
+    }
+
+    #[test]
+    fn an_endpoint_is_open_unless_it_or_the_service_checks_who_calls() {
+        let filter = |allow: bool| json!({"krakend-node/ip-filter": {"CIDR": ["10.0.0.0/8"], "allow": allow}});
+        let keys = json!({"auth/api-keys": {}});
+        for (service, own, is_open) in [
+            (json!({}), json!({}), true),
+            (json!({}), keys.clone(), false),
+            (json!({"extra_config": keys}), json!({}), true),
+            (json!({}), filter(true), false),
+            (json!({}), filter(false), true),
+            (json!({"extra_config": filter(true)}), json!({}), false),
+            (json!({"extra_config": filter(false)}), json!({}), true),
+            (json!({"tls": {"enable_mtls": true}}), json!({}), false),
+            (
+                json!({"tls": {"enable_mtls": true, "disabled": true}}),
+                json!({}),
+                true,
+            ),
+            (json!({}), json!({"auth/validator": {}}), true),
+            (
+                json!({}),
+                json!({"krakend-node/auth": {"key_or_token": true}}),
+                true,
+            ),
+        ] {
+            let endpoint = json!({"endpoint": "/a", "extra_config": own});
+            let access = definition(service.clone(), endpoint).protection.access;
+            assert_eq!(access.is_empty(), is_open, "{service} {own}");
+        }
+    }
+
+    #[test]
+    fn the_hosts_of_the_service_count_and_a_comment_does_not() {
+        let digest = |host: &str, comment: &str| {
+            let endpoint =
+                json!({"endpoint": "/a", "@comment": comment, "backend": [{"url_pattern": "/"}]});
+            definition(json!({"host": [host]}), endpoint).digest
+        };
+        assert_eq!(digest("http://a", "old"), digest("http://a", "new"));
+        assert_ne!(digest("http://a", "old"), digest("http://b", "old"));
+    }
+
+    #[test]
+    fn a_backend_is_described_without_its_secrets() {
+        let backend =
+            json!({"host": ["http://ada:hunter2pass@a"], "url_pattern": "/b?api_key=hunter2pass"});
+        let described = definition(json!({}), json!({"endpoint": "/a", "backend": [backend]}));
+        assert!(
+            !format!("{described:?}").contains("hunter2"),
+            "{described:?}"
+        );
+    }
+}
