@@ -1,7 +1,9 @@
-//! `dump`, `diff` and `apply`: the installation as a YAML file.
+//! `dump`, `diff` and `apply`: the installation as YAML files.
 
 mod changes;
 mod file;
+mod merge;
+mod paths;
 
 use std::{path::PathBuf, time::Duration};
 
@@ -30,9 +32,13 @@ pub struct DumpArgs {
 
 #[derive(clap::Args)]
 pub struct InstallationFileArgs {
-    /// The installation's YAML file, or - for standard input
-    file: PathBuf,
-    /// Also delete what the file lacks, but never a fleet with nodes, API keys or revocations
+    /// YAML or JSON file, directory of such files, or - for standard input; several are merged into one installation
+    #[arg(value_name = "PATH", required_unless_present = "file")]
+    paths: Vec<PathBuf>,
+    /// A further file or directory; can be repeated
+    #[arg(short, long, value_name = "PATH")]
+    file: Vec<PathBuf>,
+    /// Also delete what the files lack, but never a fleet with nodes, API keys or revocations
     #[arg(long)]
     prune: bool,
 }
@@ -80,7 +86,8 @@ impl InstallationFileArgs {
     }
 
     fn request(&self, path: &str) -> anyhow::Result<ApiRequest> {
-        let installation = file::load(&self.file, &|name| std::env::var(name).ok())?;
+        let paths = [self.paths.as_slice(), self.file.as_slice()].concat();
+        let installation = merge::load(&paths, &|name| std::env::var(name).ok())?;
         let path = format!("{path}?prune={}", self.prune);
         Ok(ApiRequest::post(path, &serde_json::to_value(installation)?))
     }

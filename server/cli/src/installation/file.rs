@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::{data_file::quote_long_integers, input::read_file, output::write_to};
 
-type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
+pub type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Loads the file. A reference without a value stays in place, and so stands for the stored secret.
 pub fn load(path: &Path, variables: Variables<'_>) -> anyhow::Result<api::Installation> {
