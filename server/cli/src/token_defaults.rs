@@ -36,8 +36,11 @@ impl OpenFlags {
         }
         let fleet = command.try_get_one::<String>("fleet").ok()??.clone();
         let is_default = command.value_source("fleet") == Some(ValueSource::DefaultValue);
+        let compares_versions = matches!(command.try_get_one::<u64>("to"), Ok(Some(_)))
+            && matches!(command.try_get_one::<String>("to_fleet"), Ok(None));
         // Elsewhere `--team` is a filter, whose absence means all teams.
         let team_permission = match names.as_slice() {
+            ["config", "diff"] if compares_versions => None,
             ["config", "check" | "diff"] => Some(Permission::Check),
             ["config", "publish" | "promote" | "try" | "rollback"] => Some(Permission::Publish),
             ["config", "export"] => Some(Permission::Inspect),
@@ -87,4 +90,28 @@ pub fn look_up(matches: &ArgMatches, options: &ClientOptions) -> Option<TokenDef
     // A resolver that hangs must not hold up the command.
     runtime.shutdown_background();
     Some(open.fill(&session?))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Command, Subcommand};
+
+    use super::*;
+    use crate::OperatorCommand;
+
+    #[test]
+    fn a_diff_of_two_versions_implies_no_team() {
+        for (line, implies_team) in [
+            ("config diff 1 2", false),
+            ("config diff 1 2 --to-fleet eu", true),
+            ("config diff --file a", true),
+            ("config promote --from a --to b", true),
+        ] {
+            let program = Command::new("m").no_binary_name(true);
+            let parsed =
+                OperatorCommand::augment_subcommands(program).try_get_matches_from(line.split(' '));
+            let open = OpenFlags::of(&parsed.expect(line)).expect(line);
+            assert_eq!(open.team_permission.is_some(), implies_team, "{line}");
+        }
+    }
 }

@@ -9,6 +9,7 @@ use super::{
 use crate::{client::ApiClient, output::OutputFormat, teams::ensure_team_exists};
 
 #[derive(clap::Args)]
+#[command(group = clap::ArgGroup::new("target").multiple(true).args(["to", "file", "to_fleet"]))]
 pub struct DiffArgs {
     /// Old version number; optional with --file or --to-fleet [default: the serving version]
     #[arg(required_unless_present = "other", value_parser = parse_compared_version)]
@@ -26,7 +27,7 @@ pub struct DiffArgs {
     #[arg(long, default_value = "default")]
     pub fleet: String,
     /// Compare only this team's endpoints; a file has no others
-    #[arg(long, requires = "other")]
+    #[arg(long, requires = "target")]
     team: Option<String>,
     /// Show a line-by-line diff of the documents instead
     #[arg(long)]
