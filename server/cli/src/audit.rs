@@ -13,8 +13,10 @@ use super::{
     client::{ApiClient, ApiRequest},
     filter_validation,
     follow::{POLL_INTERVAL, PollRetrier},
+    item::{ItemNotFoundError, format_fields},
     output::{OutputFormat, write_to},
     table::TextTable,
+    time_range::TimeRangeArgs,
     watch::WatchArgs,
 };
 
@@ -31,36 +33,46 @@ pub struct AuditFilter {
     /// Only show this action, for example publish
     #[arg(long)]
     action: Option<String>,
-    /// Start time (RFC 3339), for example 2026-11-21T10:00:00Z
+    /// Only show records that concern this team
     #[arg(long)]
-    from: Option<String>,
-    /// End time (RFC 3339)
-    #[arg(long)]
-    to: Option<String>,
+    team: Option<String>,
+    #[command(flatten)]
+    range: TimeRangeArgs,
     /// Only show records that contain this text, ignoring case
     #[arg(short, long, value_name = "TEXT")]
-    query: Option<String>,
+    search: Option<String>,
     /// Only show this trail: access has reads of secrets, backups and sign-ins [default: all; for an export without --fleet,
-    /// --actor, --action or --query, writes]
+    /// --team, --actor, --action or --search, writes]
     #[arg(long, value_parser = ["writes", "access", "refusals", "all"])]
     trail: Option<String>,
 }
 
 impl AuditFilter {
-    /// Fails if the filter names an unknown fleet, actor or action. Call this when a query returned no records.
+    /// Fails if the filter names an unknown fleet, team, actor or action. Call this when a query returned no records.
     async fn validate(&self, client: &ApiClient) -> anyhow::Result<()> {
+        if let Some(team) = &self.team {
+            filter_validation::validate_team(client, team).await?;
+        }
         let [fleet, actor, action] = [&self.fleet, &self.actor, &self.action].map(Option::as_deref);
         filter_validation::validate_audit_filter(client, fleet, actor, action).await
     }
 
+    /// The API has no filter for teams, so the command applies it to each page.
+    fn has_team(&self, record: &api::AuditRecord) -> bool {
+        self.team
+            .as_ref()
+            .is_none_or(|team| record.teams.contains(team))
+    }
+
     fn query_parameters(&self) -> String {
+        let [(_, from), (_, to)] = self.range.to_query();
         let parts = [
             ("fleet", &self.fleet),
             ("actor", &self.actor),
             ("action", &self.action),
-            ("from", &self.from),
-            ("to", &self.to),
-            ("q", &self.query),
+            ("from", &from),
+            ("to", &to),
+            ("q", &self.search),
             ("trail", &self.trail),
         ];
         let pairs = parts.iter().filter_map(|(name, value)| {
@@ -86,6 +98,14 @@ pub enum AuditCommand {
         #[command(flatten)]
         watch: WatchArgs,
     },
+    /// Show a record with its request, actor and hashes
+    Show {
+        /// Index of the record, as shown by `audit list`
+        index: u64,
+        /// The record's trail; only needed if several trails have this index
+        #[arg(long, default_value = "all", value_parser = ["writes", "access", "refusals", "all"])]
+        trail: String,
+    },
     /// Export a whole audit trail with its hash chain, oldest first, one JSON record per line
     Export {
         #[command(flatten)]
@@ -102,7 +122,12 @@ pub enum AuditCommand {
 
 impl AuditCommand {
     pub async fn run(mut self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
-        if let Self::List { filter, .. } = &mut self {
+        let searching_filter = match &mut self {
+            Self::List { filter, .. } => Some(filter),
+            Self::Export { filter, .. } if filter.team.is_some() => Some(filter),
+            _ => None,
+        };
+        if let Some(filter) = searching_filter {
             filter.trail.get_or_insert_with(|| "all".into());
         }
         match self {
@@ -112,10 +137,9 @@ impl AuditCommand {
                 follow: false,
                 watch,
             } => {
-                let path = format!("/v1/audit?limit={limit}{}", filter.query_parameters());
                 watch
                     .show(output, || async {
-                        let response: api::AuditList = client.get(&path).await?;
+                        let response = fetch_newest(client, &filter, limit).await?;
                         if response.records.is_empty() {
                             filter.validate(client).await?;
                         }
@@ -124,6 +148,9 @@ impl AuditCommand {
                     .await
             }
             Self::List { filter, limit, .. } => follow(client, &filter, limit, output).await,
+            Self::Show { index, trail } => {
+                output.print(&find(client, index, trail).await?, format_fields)
+            }
             Self::Export { filter, file } => {
                 let mut records = fetch_all(client, &filter).await?;
                 if records.is_empty() {
@@ -154,6 +181,60 @@ impl AuditCommand {
     }
 }
 
+async fn find(client: &ApiClient, index: u64, trail: String) -> anyhow::Result<api::AuditRecord> {
+    // The search finds an index, and also the records that have its digits in a text.
+    let filter = AuditFilter {
+        search: Some(index.to_string()),
+        trail: Some(trail),
+        ..AuditFilter::default()
+    };
+    let mut records = fetch_all(client, &filter).await?;
+    records.retain(|record| record.index == index);
+    if records.len() > 1 {
+        let trails = records
+            .iter()
+            .map(|record| record.trail.as_deref().unwrap_or("writes"));
+        let trails = Vec::from_iter(trails).join(" or ");
+        bail!("several trails have a record {index}: add --trail with {trails}");
+    }
+    let missing = || ItemNotFoundError::new("audit record", index, "audit list").into();
+    records.pop().ok_or_else(missing)
+}
+
+/// Fetches the newest `limit` matching records.
+async fn fetch_newest(
+    client: &ApiClient,
+    filter: &AuditFilter,
+    limit: u32,
+) -> anyhow::Result<api::AuditList> {
+    let query = filter.query_parameters();
+    if filter.team.is_none() {
+        return client.get(&format!("/v1/audit?limit={limit}{query}")).await;
+    }
+    let limit = limit as usize;
+    let path = format!("/v1/audit?limit={PAGE_SIZE}{query}");
+    let mut list: api::AuditList = client.get(&path).await?;
+    list.records.retain(|record| filter.has_team(record));
+    while list.records.len() < limit
+        && let Some(cursor) = &list.next_cursor
+    {
+        let page: api::AuditList = client
+            .get(&format!("{path}&cursor={}", percent_encode(cursor)))
+            .await?;
+        list.records.extend(
+            page.records
+                .into_iter()
+                .filter(|record| filter.has_team(record)),
+        );
+        list.next_cursor = page.next_cursor;
+    }
+    if list.records.len() > limit {
+        list.records.truncate(limit);
+        list.next_cursor = list.records.last().map(|record| record.index.to_string());
+    }
+    Ok(list)
+}
+
 /// Fetches all pages of matching records, newest first.
 async fn fetch_all(
     client: &ApiClient,
@@ -161,13 +242,15 @@ async fn fetch_all(
 ) -> anyhow::Result<Vec<api::AuditRecord>> {
     let mut records = Vec::new();
     let mut cursor = String::new();
+    let query = filter.query_parameters();
     loop {
-        let path = format!(
-            "/v1/audit?limit={PAGE_SIZE}{}{cursor}",
-            filter.query_parameters()
-        );
+        let path = format!("/v1/audit?limit={PAGE_SIZE}{query}{cursor}");
         let page: api::AuditList = client.get(&path).await?;
-        records.extend(page.records);
+        records.extend(
+            page.records
+                .into_iter()
+                .filter(|record| filter.has_team(record)),
+        );
         match page.next_cursor {
             Some(next) => cursor = format!("&cursor={}", percent_encode(&next)),
             None => return Ok(records),
@@ -183,8 +266,7 @@ async fn follow(
     output: OutputFormat,
 ) -> anyhow::Result<()> {
     let query = filter.query_parameters();
-    let path = format!("/v1/audit?limit={limit}{query}");
-    let newest: api::AuditList = client.get(&path).await?;
+    let newest = fetch_newest(client, filter, limit).await?;
     if newest.records.is_empty() {
         filter.validate(client).await?;
     }
@@ -209,7 +291,9 @@ async fn follow(
         retrier.reset();
         for text in records.split(|it| *it == b'\n').filter(|it| !it.is_empty()) {
             let record: api::AuditRecord = serde_json::from_slice(text)?;
-            output.print_item(&record, format_record)?;
+            if filter.has_team(&record) {
+                output.print_item(&record, format_record)?;
+            }
             last_index = record.index;
         }
     }
@@ -257,4 +341,45 @@ fn format_verification(verification: &api::AuditVerification) -> String {
         },
         verification.head.as_deref().unwrap_or("-")
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::test_support::{mock_manager, parse_args};
+
+    fn page(indexes: &[u64], next_cursor: Option<&str>) -> (&'static str, String) {
+        let records = indexes.iter().map(|index| {
+            let team = if index % 2 == 0 { "even" } else { "odd" };
+            json!({
+                "index": index, "time": "t", "action": "publish", "subject": "v1", "request": "", "teams": [team],
+                "actor": {"name": "ci", "via": "api"}, "previous_hash": "", "hash": "",
+            })
+        });
+        let page =
+            json!({"records": Vec::from_iter(records), "next_cursor": next_cursor, "total": 9});
+        ("200 OK", page.to_string())
+    }
+
+    #[tokio::test]
+    async fn the_records_of_a_team_are_collected_from_several_pages() {
+        let pages = vec![page(&[9, 8, 7], Some("7")), page(&[6, 5, 4], Some("4"))];
+        let (client, _) = mock_manager(pages).await;
+        let filter = parse_args("--team even").expect("flags");
+        let list = fetch_newest(&client, &filter, 2).await.expect("records");
+        let indexes = Vec::from_iter(list.records.iter().map(|record| record.index));
+        assert_eq!(indexes, [8, 6]);
+        assert_eq!(list.next_cursor.as_deref(), Some("6"));
+    }
+
+    #[tokio::test]
+    async fn a_record_is_found_by_its_index_and_not_by_its_text() {
+        let (client, _) = mock_manager(vec![page(&[9, 1], None), page(&[9], None)]).await;
+        let record = find(&client, 1, "all".into()).await.expect("a record");
+        assert_eq!(record.index, 1);
+        let error = find(&client, 1, "all".into()).await.expect_err("none");
+        assert!(error.is::<ItemNotFoundError>(), "{error}");
+    }
 }

@@ -2,28 +2,16 @@
 
 use std::{ffi::OsString, path::PathBuf};
 
-use clap::{ArgMatches, Command, FromArgMatches, error::ErrorKind};
+use clap::{ArgMatches, Command, FromArgMatches};
 use krakend_settings::manual::{self, Shell};
 
 use crate::{
     ClientOptions, default_fleet, help,
     output::print_line,
     profile::ConnectionSettings,
+    spelling,
     token_defaults::{self, TokenDefaults},
 };
-
-/// Each noun with its default subcommand. `managers` and `nodes` handle the default themselves, because they take flags.
-const DEFAULT_SUBCOMMANDS: [(&str, &str); 9] = [
-    ("fleets", "list"),
-    ("config", "list"),
-    ("license", "show"),
-    ("token", "list"),
-    ("clock", "status"),
-    ("feature-level", "status"),
-    ("secret", "status"),
-    ("keyring", "list"),
-    ("audit", "list"),
-];
 
 #[derive(clap::Subcommand)]
 pub enum ManualCommand {
@@ -42,7 +30,7 @@ pub enum ManualCommand {
 
 impl ManualCommand {
     pub fn run(self, program: Command) -> anyhow::Result<()> {
-        let program = help::with_examples(program);
+        let program = help::with_examples(spelling::with_aliases(program));
         let text = match self {
             Self::Completion { shell } => manual::completion_script(program, shell),
             Self::Man { directory } => {
@@ -54,11 +42,12 @@ impl ManualCommand {
     }
 }
 
-/// Parses `line`. A noun alone gets its default subcommand, so that `fleets` means `fleets list`.
+/// Parses `line`. It may have any of the spellings that the module `spelling` accepts.
 pub fn parse(
     program: Command,
     line: impl IntoIterator<Item = OsString>,
 ) -> Result<ArgMatches, clap::Error> {
+    let program = spelling::with_aliases(program);
     let program = help::with_grouped_commands(help::with_examples(program));
     let program = krakend_settings::without_empty_variables(default_fleet::with_help(program));
     let mut line: Vec<_> = line.into_iter().collect();
@@ -68,16 +57,14 @@ pub fn parse(
         [_, word] if word == "version" => line[1] = "--version".into(),
         _ => {}
     }
-    let matches = parse_line(program.clone(), &line)?;
+    let line = spelling::complete_line(&program, line)?;
+    let matches = program.clone().try_get_matches_from(&line)?;
     // The line selects the profile, so the default fleet is known only after it is parsed.
     let Some(fleet) = configured_fleet(&matches) else {
         return Ok(matches);
     };
     default_fleet::configure(fleet);
-    parse_line(
-        default_fleet::with_default(program, default_fleet::name()),
-        &line,
-    )
+    default_fleet::with_default(program, default_fleet::name()).try_get_matches_from(&line)
 }
 
 /// Like [`parse`], with the fleet and the team that the caller's token implies. This may contact a manager.
@@ -102,7 +89,7 @@ pub fn parse_for_caller(
         return Ok(matches);
     };
     line.insert(end, format!("--team={team}").into());
-    // Other flags may rule a team out, as in a diff of two versions.
+    // Other flags may rule a team out, as in a rollback to a version.
     Ok(parse(program, line).unwrap_or(matches))
 }
 
@@ -121,26 +108,4 @@ fn configured_fleet(matches: &ArgMatches) -> Option<String> {
     ConnectionSettings::load_named(&client_options(matches)?)
         .ok()?
         .fleet
-}
-
-fn parse_line(mut program: Command, line: &[OsString]) -> Result<ArgMatches, clap::Error> {
-    let error = match program.try_get_matches_from_mut(line) {
-        Ok(matches) => return Ok(matches),
-        Err(error) => error,
-    };
-    match with_default_subcommand(line, error.kind()) {
-        Some(line) => program.try_get_matches_from_mut(line).map_err(|_| error),
-        None => Err(error),
-    }
-}
-
-/// Returns the command line with the default subcommand appended, or `None` if it failed to parse for another reason.
-fn with_default_subcommand(line: &[OsString], error_kind: ErrorKind) -> Option<Vec<OsString>> {
-    use ErrorKind::{DisplayHelpOnMissingArgumentOrSubcommand, MissingSubcommand};
-    if ![MissingSubcommand, DisplayHelpOnMissingArgumentOrSubcommand].contains(&error_kind) {
-        return None;
-    }
-    let is_named = |(noun, _): &&(&str, &str)| line.iter().any(|argument| argument == noun);
-    let (_, verb) = DEFAULT_SUBCOMMANDS.iter().find(is_named)?;
-    Some(line.iter().cloned().chain([verb.into()]).collect())
 }

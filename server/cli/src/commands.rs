@@ -71,10 +71,8 @@ pub enum OperatorCommand {
         of: rollout::RolloutProgressArgs,
     },
     /// Give teams their part of a fleet's endpoints
-    #[command(alias = "team")]
     Teams(TeamsArgs),
     /// Review, approve, reject, follow or cancel a fleet's changes
-    #[command(alias = "changes")]
     Queue(QueueArgs),
     /// Turn an OpenAPI document into endpoints
     #[command(subcommand)]
@@ -88,19 +86,17 @@ pub enum OperatorCommand {
         list: IncidentListArgs,
     },
     /// Set targets for errors and latency, and show their budgets
-    #[command(alias = "objective")]
     Objectives(ObjectivesArgs),
     /// Suppress notifications, now or for planned maintenance
-    #[command(alias = "silence")]
     Silences {
         #[command(subcommand)]
         command: Option<SilencesCommand>,
     },
     /// Create, rotate or revoke the keys of a fleet's clients
-    #[command(subcommand, alias = "api-key")]
+    #[command(subcommand)]
     ApiKeys(ApiKeysCommand),
     /// Reject clients' tokens before they expire
-    #[command(subcommand, alias = "revocation")]
+    #[command(subcommand)]
     Revocations(RevocationsCommand),
     /// Show the clients that rate limits rejected in the last hour
     Limits(LimitsArgs),
@@ -110,10 +106,16 @@ pub enum OperatorCommand {
         command: Option<NotificationsCommand>,
     },
     /// Show a fleet's traffic, incidents and versions over time
+    ///
+    /// The range is the last day, unless flags select another.
     Timeline(timeline::TimelineArgs),
     /// Search the samples of failed and slow requests
+    ///
+    /// The range is the last day, unless flags select another.
     Requests(requests::RequestsArgs),
     /// Show why backend calls failed and requests were rejected
+    ///
+    /// The range is the last day, unless flags select another.
     Failures(requests::FailuresArgs),
     /// List events, newest last
     Events(events::EventsArgs),
@@ -127,9 +129,9 @@ pub enum OperatorCommand {
     Dump(DumpArgs),
     /// Show what `apply` would change
     ///
-    /// Exits with 0 if nothing differs, 2 if something does, and 1 if the file is invalid.
+    /// Exits with 0 if nothing differs, 2 if something does, and 1 if a file is invalid.
     Diff(InstallationFileArgs),
-    /// Make the installation match a YAML file (admin only)
+    /// Make the installation match YAML files (admin only)
     Apply(InstallationFileArgs),
     /// Sign in by confirming a code in the dashboard
     ///
@@ -251,13 +253,13 @@ async fn dispatch(
         }
         OperatorCommand::Notifications { command } => {
             command
-                .unwrap_or(NotificationsCommand::List)
+                .unwrap_or(NotificationsCommand::List { fleet: None })
                 .run(client()?, output)
                 .await
         }
         OperatorCommand::Objectives(objectives) => objectives.run(client()?, output).await,
         OperatorCommand::Silences { command } => {
-            let command = command.unwrap_or(SilencesCommand::List);
+            let command = command.unwrap_or(SilencesCommand::List { fleet: None });
             command.run(client()?, output).await
         }
         OperatorCommand::ApiKeys(command) => command.run(client()?, output).await,

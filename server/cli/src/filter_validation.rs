@@ -1,5 +1,7 @@
 //! Rejects filters that name something unknown. An empty result would wrongly suggest that it exists and has no activity.
 
+use std::collections::BTreeSet;
+
 use anyhow::bail;
 use krakend_api as api;
 use krakend_redact::without_secrets;
@@ -103,6 +105,22 @@ pub async fn validate_audit_filter(
         if !names.contains(&actor) {
             bail!("nobody is called {actor}{}", hint(actor, names));
         }
+    }
+    Ok(())
+}
+
+/// Rejects a team that no fleet has. A caller that may read only the audit trail gets no error.
+pub async fn validate_team(client: &ApiClient, team: &str) -> anyhow::Result<()> {
+    let Ok(installation) = client.get::<api::Installation>("/v1/installation").await else {
+        return Ok(());
+    };
+    let teams = installation
+        .fleets
+        .values()
+        .flat_map(|fleet| fleet.teams.keys());
+    let names: BTreeSet<&str> = teams.map(String::as_str).collect();
+    if !names.contains(team) {
+        bail!("no fleet has a team {team}{}", hint(team, names));
     }
     Ok(())
 }

@@ -9,11 +9,12 @@ use super::{
     client::{ApiClient, ApiRequest, delete},
     fleet_lookup::all_fleets,
     hint::fleet_flag,
+    item::ItemNotFoundError,
     output::OutputFormat,
     policy::{EnforcementFlags, ExternalCheckCommand, FleetPolicyArgs, set_enforcement},
     rollout::{self, StartRolloutArgs, WaitArgs, describe, lookup::explain_error},
     table::TextTable,
-    tables::{self, or_dash},
+    tables::{self, format_labelled, or_dash, variant_name},
     variables::VariablesArgs,
     watch::WatchArgs,
 };
@@ -22,6 +23,17 @@ use super::{
 pub enum FleetsCommand {
     /// List fleets with their nodes, newest version, policy, freeze and rollout
     List(WatchArgs),
+    /// Show a fleet with its versions, nodes, freeze and newest rollout
+    Show {
+        /// Fleet name [default: that of --fleet]
+        #[arg(conflicts_with = "fleet")]
+        name: Option<String>,
+        /// Fleet to use
+        #[arg(long, default_value = "default")]
+        fleet: String,
+        #[command(flatten)]
+        watch: WatchArgs,
+    },
     /// Create a fleet; nodes join it with a join token for that fleet
     Create {
         /// Fleet name: 1 to 63 lower-case letters, digits and hyphens, beginning with a letter
@@ -41,9 +53,8 @@ pub enum FleetsCommand {
     /// own setting. A rollout in progress keeps the policy that it started with.
     Policy(FleetPolicyArgs),
     /// Show or change the values that every publication to a fleet gets for `${NAME}` and a template's `env`
-    #[command(alias = "variable", alias = "vars")]
     Variables(VariablesArgs),
-    /// Manage the external checks that a fleet's rollouts must pass: set, remove. `fleets policy` lists them
+    /// Manage the external checks that a fleet's rollouts must pass
     #[command(subcommand)]
     Check(ExternalCheckCommand),
     /// Let only an admin change or override a fleet's policy; needs an admin token
@@ -108,10 +119,10 @@ pub enum GatewayKindArg {
 impl FleetsCommand {
     pub fn changed_fleet(&self) -> Option<&str> {
         match self {
-            Self::List(_) | Self::Create { .. } | Self::Remove { .. } => None,
+            Self::List(_) | Self::Show { .. } | Self::Create { .. } | Self::Remove { .. } => None,
             Self::Policy(policy) => policy.changed_fleet(),
             Self::Variables(variables) => variables.changed_fleet(),
-            Self::Check(check) => Some(check.fleet()),
+            Self::Check(check) => check.changed_fleet(),
             Self::Enforce { fleet, .. }
             | Self::Unenforce { fleet }
             | Self::Freeze { fleet, .. }
@@ -125,6 +136,11 @@ impl FleetsCommand {
             Self::List(watch) => {
                 let list = || async { output.render(&all_fleets(client, "").await?, table) };
                 watch.show(output, list).await
+            }
+            Self::Show { name, fleet, watch } => {
+                let name = name.unwrap_or(fleet);
+                let show = || async { output.render(&find(client, &name).await?, format_details) };
+                watch.show(output, show).await
             }
             Self::Create { name, gateway } => create(client, &name, gateway, output).await,
             Self::Remove { name } => {
@@ -244,6 +260,62 @@ async fn freeze(
         fleet_flag(fleet)
     );
     output.print_confirmation("freeze-fleet", fleet, &text)
+}
+
+async fn find(client: &ApiClient, name: &str) -> anyhow::Result<api::Fleet> {
+    let fleets = all_fleets(client, "").await?.fleets;
+    if let Some(fleet) = fleets.iter().find(|fleet| fleet.name == name) {
+        return Ok(fleet.clone());
+    }
+    let names = fleets.iter().map(|fleet| fleet.name.as_str());
+    Err(ItemNotFoundError::new("fleet", name, "fleets list")
+        .with_known(names)
+        .into())
+}
+
+fn format_details(fleet: &api::Fleet) -> String {
+    let version = |number: Option<u64>| or_dash(number.map(|number| format!("v{number}")));
+    let mut nodes = fleet.nodes.to_string();
+    if let Some(live) = &fleet.live_nodes {
+        nodes += &format!(
+            " ({} live: {} up to date, {} refusing, {} draining)",
+            live.total, live.applied, live.refused, live.draining
+        );
+    }
+    let mut gateway = or_dash(fleet.gateway.map(variant_name));
+    if !fleet.running_gateways.is_empty() {
+        let running = Vec::from_iter(fleet.running_gateways.iter().map(variant_name));
+        gateway += &format!(" (nodes run {})", running.join(", "));
+    }
+    let mut newest = version(fleet.version);
+    if fleet.serves_well {
+        newest += ", serves well";
+    }
+    let policy = if fleet.has_policy {
+        format!("staged; see `fleets policy{}`", fleet_flag(&fleet.name))
+    } else {
+        "none: all nodes get a version at once".into()
+    };
+    let rows = [
+        ("Fleet", fleet.name.clone()),
+        ("Nodes", nodes),
+        ("Gateway", gateway),
+        ("Serving", version(fleet.completed_version)),
+        ("Newest", newest),
+        ("Digest", or_dash(fleet.digest.as_ref())),
+        ("Generation", fleet.generation.to_string()),
+        ("Rollback to", version(fleet.roll_back_to)),
+        ("Policy", policy),
+        (
+            "Frozen",
+            or_dash(fleet.freeze.as_ref().map(tables::format_freeze)),
+        ),
+        (
+            "Rollout",
+            or_dash(fleet.rollout.as_ref().map(describe::status_line)),
+        ),
+    ];
+    format_labelled(rows.map(|(label, text)| (label, text.replace(char::is_control, " "))))
 }
 
 fn table(list: &api::FleetList) -> String {

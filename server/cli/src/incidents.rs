@@ -15,6 +15,7 @@ use super::{
     program,
     table::{HighlightColour, TableCell},
     tables::{format_labelled, or_dash, table, variant_name},
+    time_range::TimeRangeArgs,
     watch::WatchArgs,
 };
 
@@ -31,7 +32,6 @@ pub enum IncidentsCommand {
         id: u64,
     },
     /// Record that you are working on an incident
-    #[command(visible_alias = "ack")]
     Acknowledge {
         /// Incident number, as shown by `incidents`
         id: u64,
@@ -58,7 +58,7 @@ pub enum IncidentsCommand {
 
 #[derive(clap::Args)]
 pub struct IncidentListArgs {
-    /// Also list the incidents that have ended
+    /// Also list the incidents that have ended; --since and --until imply it
     #[arg(long)]
     all: bool,
     /// Only list the incidents of this fleet, and those of the managers
@@ -70,6 +70,8 @@ pub struct IncidentListArgs {
     /// List each incident that has the same cause as this one
     #[arg(long, value_name = "ID")]
     group: Option<u64>,
+    #[command(flatten)]
+    range: TimeRangeArgs,
     /// Maximum number of incidents to list; the newest 3,000 are retained [default: all open ones, or 100 with --all]
     #[arg(long)]
     limit: Option<usize>,
@@ -122,7 +124,8 @@ impl IncidentsCommand {
 }
 
 impl IncidentListArgs {
-    async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
+    async fn run(mut self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
+        self.all |= self.range.has_start() || self.range.has_end();
         if let Some(fleet) = &self.fleet {
             fleet_lookup::ensure_fleet_exists(client, fleet).await?;
         }
@@ -133,6 +136,7 @@ impl IncidentListArgs {
 
     async fn fetch(&self, client: &ApiClient) -> anyhow::Result<api::IncidentList> {
         let limit = self.limit.unwrap_or(if self.all { 100 } else { PAGE_SIZE });
+        let [from, to] = self.range.to_query();
         let mut list = api::IncidentList {
             incidents: Vec::new(),
             next_cursor: None,
@@ -147,6 +151,8 @@ impl IncidentListArgs {
                 ("group", self.group.map(|id| id.to_string())),
                 ("fleet", self.fleet.clone()),
                 ("team", self.team.clone()),
+                from.clone(),
+                to.clone(),
                 ("limit", Some(remaining.min(PAGE_SIZE).to_string())),
                 ("cursor", list.next_cursor.take()),
                 // The open incidents matter most when there is no leader.

@@ -9,6 +9,7 @@ use krakend_api as api;
 use super::{
     api_path::percent_encode,
     client::{ApiClient, ApiRequest},
+    item::{ItemNotFoundError, format_fields},
     output::OutputFormat,
     watch::WatchArgs,
 };
@@ -22,6 +23,11 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub enum KeyringCommand {
     /// List the accepted gossip keys, the key in use, and the nodes that do not have the newest keyring yet
     List(WatchArgs),
+    /// Show a key's use and origin; the key itself is never shown
+    Show {
+        /// Key id from `keyring list`, or `initial`
+        key: String,
+    },
     /// Add a key that all members accept but do not sign with yet
     Install {
         /// Also encrypt the packets that use this key (XChaCha20-Poly1305)
@@ -50,6 +56,16 @@ impl KeyringCommand {
     pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         match self {
             Self::List(watch) => watch.show_path(client, PATH, output, table).await,
+            Self::Show { key: id } => {
+                let status: api::KeyringStatus = client.get(PATH).await?;
+                if let Some(key) = status.keys.iter().find(|key| key.id == id) {
+                    return output.print(key, format_fields);
+                }
+                let ids = status.keys.iter().map(|key| key.id.as_str());
+                Err(ItemNotFoundError::new("gossip key", id, "keyring list")
+                    .with_known(ids)
+                    .into())
+            }
             Self::Install { encrypt } => {
                 let body = serde_json::to_vec(&serde_json::json!({ "encrypt": encrypt }))?;
                 let response = send_with_retry(client, Method::POST, PATH.into(), body, 0).await?;

@@ -21,7 +21,12 @@ const MAX_LINES: u32 = 2_000;
 #[derive(clap::Args)]
 pub struct LogArgs {
     /// Number of lines to show, at most 2,000
-    #[arg(short = 'n', long, default_value_t = 200)]
+    #[arg(
+        short = 'n',
+        long = "limit",
+        value_name = "LIMIT",
+        default_value_t = 200
+    )]
     lines: u32,
     /// Follow new entries until Ctrl-C; with json, one object per line
     #[arg(short, long)]

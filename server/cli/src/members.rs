@@ -7,6 +7,7 @@ use krakend_settings::parse_duration;
 use super::{
     api_path::percent_encode,
     client::{ApiClient, ApiRequest, delete},
+    item::{ItemNotFoundError, format_fields},
     output::OutputFormat,
     tables,
     watch::WatchArgs,
@@ -16,6 +17,13 @@ use super::{
 pub enum ManagersCommand {
     /// List managers with their roles and lag; the same as `managers` without a subcommand
     List(WatchArgs),
+    /// Show a manager with its addresses, its lag and its last error
+    Show {
+        /// Manager name or id
+        manager: String,
+        #[command(flatten)]
+        watch: WatchArgs,
+    },
     /// Invite a new manager, and print the setup instructions for its machine
     Add {
         /// How long the invitation is valid, for example 1h
@@ -51,6 +59,10 @@ pub async fn run_managers(
             watch
                 .show_path(client, path, output, tables::managers)
                 .await
+        }
+        ManagersCommand::Show { manager, watch } => {
+            let show = || async { output.render(&find(client, &manager).await?, format_fields) };
+            watch.show(output, show).await
         }
         ManagersCommand::Add { ttl } => {
             let body = serde_json::json!({ "ttl_s": ttl });
@@ -91,6 +103,26 @@ pub async fn run_managers(
                 format!("{} leads", transfer.leader_name)
             })
         }
+    }
+}
+
+async fn find(client: &ApiClient, name_or_id: &str) -> anyhow::Result<api::Manager> {
+    let list: api::ManagerList = client.get("/v1/managers").await?;
+    let managers = list.managers.iter();
+    let found = managers.filter(|manager| manager.id == name_or_id || manager.name == name_or_id);
+    match Vec::from_iter(found).as_slice() {
+        [manager] => Ok((*manager).clone()),
+        [] => {
+            let names = list.managers.iter().map(|manager| manager.name.as_str());
+            Err(
+                ItemNotFoundError::new("manager", name_or_id, "managers list")
+                    .with_known(names)
+                    .into(),
+            )
+        }
+        _ => anyhow::bail!(
+            "several managers are called {name_or_id}: name one by its id, see `managers list`"
+        ),
     }
 }
 

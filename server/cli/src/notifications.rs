@@ -11,7 +11,9 @@ use serde_json::json;
 use super::{
     api_path::percent_encode,
     client::{ApiClient, ApiRequest, delete},
+    fleet_lookup::ensure_fleet_exists,
     input::read_file,
+    item::{ItemNotFoundError, fetch_all, format_fields},
     label_flags::{Label, collect_labels, format_labels},
     output::{ExitCodeError, OutputFormat},
     tables::{or_dash, table, variant_name},
@@ -21,10 +23,19 @@ use store::store;
 #[derive(clap::Subcommand)]
 pub enum NotificationsCommand {
     /// List the destinations, with their last delivery or error
-    List,
+    List {
+        /// Only list the destinations that can receive incidents of this fleet
+        #[arg(long)]
+        fleet: Option<String>,
+    },
+    /// Show a destination with its filters and its last delivery; its secrets are never shown
+    Show {
+        /// Destination name, as shown by `notifications`
+        name: String,
+    },
     /// Add or change a destination; needs an admin token
     ///
-    /// An existing destination retains the settings that no flag names.
+    /// An existing destination retains the settings that no flag names. A new URL does not get the stored authorization.
     Add(Box<AddDestinationArgs>),
     /// Remove a destination; needs an admin token
     Remove {
@@ -52,12 +63,7 @@ pub struct AddDestinationArgs {
     #[arg(long, ignore_case = true, value_parser = ["json", "slack", "msteams", "pagerduty", "alertmanager", "heartbeat"])]
     format: Option<String>,
     /// Only send the incidents of these fleets, and none of the managers [default: all incidents]
-    #[arg(
-        long,
-        visible_alias = "fleets",
-        value_delimiter = ',',
-        value_name = "FLEET"
-    )]
+    #[arg(long, value_delimiter = ',', value_name = "FLEET")]
     fleet: Vec<String>,
     /// Lowest severity to send [default: info]
     #[arg(long, ignore_case = true, value_parser = ["info", "warning", "critical"])]
@@ -87,12 +93,48 @@ pub struct AddDestinationArgs {
 
 impl NotificationsCommand {
     pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
-        let path = |name: &str| format!("/v1/notifications/{}", percent_encode(name));
         match self {
-            Self::List => output.print(&client.get("/v1/notifications").await?, format_list),
+            Self::List { fleet } => {
+                let mut list = fetch_destinations(client).await?;
+                if let Some(fleet) = fleet {
+                    ensure_fleet_exists(client, &fleet).await?;
+                    list.destinations.retain(|destination| {
+                        destination.fleets.is_empty() || destination.fleets.contains(&fleet)
+                    });
+                    if list.destinations.is_empty() {
+                        return output.print(&list, |_| {
+                            format!("no destination receives the incidents of fleet {fleet}")
+                        });
+                    }
+                }
+                output.print(&list, format_list)
+            }
+            Self::Show { name } => {
+                let destinations = fetch_destinations(client).await?.destinations;
+                if let Some(found) = destinations
+                    .iter()
+                    .find(|destination| destination.name == name)
+                {
+                    return output.print(found, format_fields);
+                }
+                let names = destinations
+                    .iter()
+                    .map(|destination| destination.name.as_str());
+                Err(
+                    ItemNotFoundError::new("destination", name, "notifications list")
+                        .with_known(names)
+                        .into(),
+                )
+            }
             Self::Add(add) => {
-                let response = store(client, &path(&add.name), add.request()?, add.replace).await?;
-                let stored: api::StoredDestination = serde_json::from_slice(&response)?;
+                let outcome = store(client, &add.name, add.request()?, add.replace).await?;
+                if outcome.has_lost_authorization {
+                    krakend_log::print_stderr!(
+                        "warning: the authorization of {name} was removed, because a new URL must not get the credentials of the old one. If it needs one, run `notifications add {name} --authorization-file FILE`",
+                        name = add.name
+                    );
+                }
+                let stored = outcome.stored;
                 if stored.signing_key.is_some() {
                     krakend_settings::restrict_stdout_permissions();
                 }
@@ -129,6 +171,14 @@ impl NotificationsCommand {
             }
         }
     }
+}
+
+fn path(name: &str) -> String {
+    format!("/v1/notifications/{}", percent_encode(name))
+}
+
+async fn fetch_destinations(client: &ApiClient) -> anyhow::Result<api::DestinationList> {
+    fetch_all(client, "/v1/notifications", "destinations").await
 }
 
 impl AddDestinationArgs {

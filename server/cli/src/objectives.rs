@@ -4,7 +4,7 @@ use krakend_api as api;
 use krakend_format::{count, integer, n_of_m};
 
 use crate::{
-    api_path::{fleet_path, percent_encode},
+    api_path::{fleet_path, percent_encode, with_query},
     client::{ApiClient, ApiRequest, delete},
     fleet_lookup::with_fleet_hint,
     hint::fleet_flag,
@@ -12,6 +12,7 @@ use crate::{
     output::OutputFormat,
     resource_update::{read, update},
     tables::{format_labelled, or_dash, table, variant_name},
+    teams::ensure_team_exists,
 };
 
 const MAX_LISTED_ALARMS: usize = 10;
@@ -28,7 +29,11 @@ pub struct ObjectivesArgs {
 #[derive(clap::Subcommand)]
 enum ObjectivesCommand {
     /// List the objectives, with the budget that is left of 30 days
-    List,
+    List {
+        /// Only list this team's objectives
+        #[arg(long)]
+        team: Option<String>,
+    },
     /// Show an objective, and when it would have paged in the last day
     Show {
         /// Objective name, as shown by `objectives`
@@ -105,7 +110,9 @@ impl ObjectivesArgs {
     }
 
     pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
-        let command = self.command.unwrap_or(ObjectivesCommand::List);
+        let command = self
+            .command
+            .unwrap_or(ObjectivesCommand::List { team: None });
         match command.run(client, &self.fleet, output).await {
             Err(error) => Err(with_fleet_hint(client, error, &self.fleet).await),
             done => done,
@@ -122,11 +129,16 @@ impl ObjectivesCommand {
     ) -> anyhow::Result<()> {
         let path = |name: &str| fleet_path(fleet, &format!("/objectives/{}", percent_encode(name)));
         let objective: api::Objective = match self {
-            Self::List => {
-                return output.print(
-                    &client.get(&fleet_path(fleet, "/objectives")).await?,
-                    |list| format_list(list, fleet),
-                );
+            Self::List { team } => {
+                ensure_team_exists(client, fleet, team.as_deref()).await?;
+                let path = with_query(&fleet_path(fleet, "/objectives"), &[("team", team.clone())]);
+                let list: api::ObjectiveList = client.get(&path).await?;
+                return output.print(&list, |list| match &team {
+                    Some(team) if list.objectives.is_empty() => {
+                        format!("team {team} has no objectives in fleet {fleet}")
+                    }
+                    _ => format_list(list, fleet),
+                });
             }
             Self::Remove { name } => {
                 delete(client, &path(&name)).await?;

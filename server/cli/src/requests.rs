@@ -1,5 +1,7 @@
 //! `requests` and `failures`: the samples of failed and slow requests, and their causes.
 
+use std::convert::Infallible;
+
 use krakend_api as api;
 use krakend_format as format;
 use serde::de::DeserializeOwned;
@@ -15,12 +17,12 @@ pub struct FailuresArgs {
     /// Fleet to use
     #[arg(long, default_value = "default")]
     fleet: String,
-    /// Only this endpoint, as the configuration names it, for example /users/{id}
-    #[arg(long, value_name = "PATTERN")]
-    endpoint: Option<String>,
-    /// Only failed or slow calls to this backend host, with the port if the configuration has one
+    /// Only this endpoint, as the configuration names it, for example /users/{id}; a method before it is ignored
     #[arg(long)]
-    host: Option<String>,
+    endpoint: Option<String>,
+    /// Only failed or slow calls to this backend: its host, with the port if the configuration has one, its URL pattern, or both concatenated
+    #[arg(long, value_parser = BackendSelector::parse)]
+    backend: Option<BackendSelector>,
     /// Only this team's endpoints
     #[arg(long)]
     team: Option<String>,
@@ -58,6 +60,34 @@ pub struct RequestsArgs {
     scope: FailuresArgs,
 }
 
+/// The value of `--backend`. The API filters by host, so the command applies the URL pattern.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct BackendSelector {
+    host: Option<String>,
+    url_pattern: Option<String>,
+}
+
+impl BackendSelector {
+    fn parse(text: &str) -> Result<Self, Infallible> {
+        let authority_start = text.find("://").map_or(0, |index| index + "://".len());
+        let path_start = text[authority_start..].find('/');
+        let (host, path) =
+            text.split_at(path_start.map_or(text.len(), |index| authority_start + index));
+        let mut selector = Self {
+            host: None,
+            url_pattern: None,
+        };
+        if !host.is_empty() {
+            selector.host = Some(host.to_owned());
+        }
+        // A host is often written with a final slash.
+        if path.len() > 1 || (host.is_empty() && !path.is_empty()) {
+            selector.url_pattern = Some(path.to_owned());
+        }
+        Ok(selector)
+    }
+}
+
 fn parse_status(text: &str) -> Result<u16, &'static str> {
     (text.parse()).map_err(|_| "expected one status, such as 502; --failed lists all failures")
 }
@@ -65,8 +95,19 @@ fn parse_status(text: &str) -> Result<u16, &'static str> {
 impl FailuresArgs {
     pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         let fleet = self.fleet.clone();
-        let list: api::BackendFailureReport = self.get(client, "/v1/failures", Vec::new()).await?;
+        let url_pattern = self.url_pattern();
+        let mut list: api::BackendFailureReport =
+            self.get(client, "/v1/failures", Vec::new()).await?;
+        if let Some(pattern) = url_pattern {
+            list.failures
+                .retain(|failure| failure.call.url_pattern.as_ref() == Some(&pattern));
+            list.rejections.clear();
+        }
         output.print(&list, |it| format_failures(it, &fleet))
+    }
+
+    fn url_pattern(&self) -> Option<String> {
+        self.backend.as_ref()?.url_pattern.clone()
     }
 
     async fn get<T: DeserializeOwned>(
@@ -75,11 +116,11 @@ impl FailuresArgs {
         path: &str,
         mut query: Vec<(&str, Option<String>)>,
     ) -> anyhow::Result<T> {
-        query.extend(self.range.into_query());
+        query.extend(self.range.to_query());
         query.extend([
             ("fleet", Some(self.fleet.clone())),
             ("endpoint", self.endpoint),
-            ("host", self.host),
+            ("host", self.backend.and_then(|backend| backend.host)),
             ("node", self.node),
             ("team", self.team),
         ]);
@@ -102,7 +143,17 @@ impl RequestsArgs {
             ("limit", Some(self.limit.to_string())),
         ];
         let fleet = self.scope.fleet.clone();
-        let list: api::RequestSearchResult = self.scope.get(client, "/v1/requests", query).await?;
+        let url_pattern = self.scope.url_pattern();
+        let mut list: api::RequestSearchResult =
+            self.scope.get(client, "/v1/requests", query).await?;
+        if let Some(pattern) = url_pattern {
+            list.requests.retain(|request| {
+                request
+                    .backends
+                    .iter()
+                    .any(|call| call.url_pattern.as_ref() == Some(&pattern))
+            });
+        }
         output.print(&list, |it| format_requests(it, &fleet))
     }
 }
@@ -227,4 +278,27 @@ fn format_skipped(nodes: &[api::SkippedNode]) -> Option<String> {
         "Node {} was not searched: {}{others}",
         first.node_name, first.reason
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backend_is_a_host_a_url_pattern_or_both() {
+        for (text, host, url_pattern) in [
+            ("orders:80", Some("orders:80"), None),
+            ("http://orders/", Some("http://orders"), None),
+            (
+                "http://orders/a/{id}",
+                Some("http://orders"),
+                Some("/a/{id}"),
+            ),
+            ("/", None, Some("/")),
+        ] {
+            let Ok(selector) = BackendSelector::parse(text);
+            assert_eq!(selector.host.as_deref(), host, "{text}");
+            assert_eq!(selector.url_pattern.as_deref(), url_pattern, "{text}");
+        }
+    }
 }

@@ -43,6 +43,9 @@ pub enum RolloutCommand {
         /// Fleet to use
         #[arg(long, default_value = "default")]
         fleet: String,
+        /// Number of rollouts to list; the newest 50 are retained
+        #[arg(long, default_value_t = MAX_LISTED_ROLLOUTS, value_parser = clap::value_parser!(u32).range(1..))]
+        limit: u32,
         #[command(flatten)]
         watch: WatchArgs,
     },
@@ -119,9 +122,13 @@ pub struct RolloutActionArgs {
 impl RolloutCommand {
     pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         let (fleet, result) = match &self {
-            Self::List { fleet, watch } => {
+            Self::List {
+                fleet,
+                limit,
+                watch,
+            } => {
                 let list = || async {
-                    let list = fetch_newest(client, fleet, MAX_LISTED_ROLLOUTS).await?;
+                    let list = fetch_newest(client, fleet, *limit).await?;
                     output.render(&list, |list| details::list(fleet, list))
                 };
                 (fleet, watch.show(output, list).await)

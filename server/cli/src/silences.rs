@@ -5,6 +5,8 @@ use krakend_settings::parse_duration;
 
 use crate::{
     client::{ApiClient, ApiRequest, delete},
+    fleet_lookup::ensure_fleet_exists,
+    item::{ItemNotFoundError, fetch_all, format_fields},
     label_flags::{Label, collect_labels, format_labels},
     output::OutputFormat,
     tables::{or_dash, plural, table},
@@ -13,14 +15,22 @@ use crate::{
 #[derive(clap::Subcommand)]
 pub enum SilencesCommand {
     /// List the silences that are in force or planned
-    List,
+    List {
+        /// Only list the silences that can cover incidents of this fleet
+        #[arg(long)]
+        fleet: Option<String>,
+    },
+    /// Show a silence with its labels, times and author
+    Show {
+        /// Silence number, as shown by `silences`
+        id: u64,
+    },
     /// Send no notifications about the incidents with these labels; they still open, and are listed
     #[command(
         after_help = "Example:\n  silences add --label host=orders:8000 --from 2027-03-01T22:00:00Z --for 2h --comment 'database upgrade'"
     )]
     Add(AddSilenceArgs),
     /// End a silence, or cancel a planned one
-    #[command(alias = "remove")]
     End {
         /// Silence number, as shown by `silences`
         id: u64,
@@ -49,7 +59,25 @@ pub struct AddSilenceArgs {
 impl SilencesCommand {
     pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         match self {
-            Self::List => output.print(&client.get("/v1/silences").await?, format_list),
+            Self::List { fleet } => {
+                let mut list = fetch_silences(client).await?;
+                if let Some(fleet) = fleet {
+                    ensure_fleet_exists(client, &fleet).await?;
+                    list.silences.retain(|silence| can_cover(silence, &fleet));
+                    if list.silences.is_empty() {
+                        return output.print(&list, |_| format!("no silence covers fleet {fleet}"));
+                    }
+                }
+                output.print(&list, format_list)
+            }
+            Self::Show { id } => {
+                let silences = fetch_silences(client).await?.silences;
+                let Some(silence) = silences.iter().find(|silence| silence.id == id) else {
+                    let noun = "current or planned silence";
+                    return Err(ItemNotFoundError::new(noun, id, "silences list").into());
+                };
+                output.print(silence, format_fields)
+            }
             Self::Add(add) => {
                 let request =
                     ApiRequest::post("/v1/silences", &serde_json::to_value(add.into_request()?)?);
@@ -67,6 +95,20 @@ impl SilencesCommand {
                 )
             }
         }
+    }
+}
+
+async fn fetch_silences(client: &ApiClient) -> anyhow::Result<api::SilenceList> {
+    fetch_all(client, "/v1/silences", "silences").await
+}
+
+fn can_cover(silence: &api::Silence, fleet: &str) -> bool {
+    let Some(pattern) = silence.labels.get("fleet") else {
+        return true;
+    };
+    match pattern.strip_suffix('*') {
+        Some(prefix) => fleet.starts_with(prefix),
+        None => pattern == fleet,
     }
 }
 

@@ -1,11 +1,26 @@
 //! `stats`: queries statistics with the API's filters, once or repeatedly with `--watch`.
 
+mod endpoint_backends;
+
+use anyhow::ensure;
 use krakend_api as api;
+use krakend_log::print_stderr;
 
 use super::{
-    api_path::with_query, client::ApiClient, default_fleet, filter_validation::StatisticsFilter,
-    former_nodes, output::OutputFormat, tables, watch::WatchArgs,
+    api_path::{fleet_path, with_query},
+    client::ApiClient,
+    configuration::number_or_serving,
+    default_fleet,
+    filter_validation::StatisticsFilter,
+    former_nodes,
+    output::OutputFormat,
+    tables,
+    time_range::TimeRangeArgs,
+    watch::WatchArgs,
 };
+
+/// The API's limit on rows.
+const MAX_ROWS: usize = 2_000;
 
 #[derive(clap::Args)]
 pub struct StatsArgs {
@@ -15,7 +30,7 @@ pub struct StatsArgs {
     /// Only show this node, by name or id
     #[arg(long)]
     node: Option<String>,
-    /// Only show this endpoint, as written in the configuration, for example /users/{id}
+    /// Only show this endpoint, as written in the configuration, for example /users/{id} or 'POST /users', and its backends; their calls include those of other endpoints
     #[arg(long)]
     endpoint: Option<String>,
     /// Only show this team's endpoints, and the backends that it may call
@@ -27,25 +42,18 @@ pub struct StatsArgs {
     /// Only show this backend, including its time series; give its host, its URL pattern, or both concatenated
     #[arg(long)]
     backend: Option<String>,
-    /// Length of the time range that ends now, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 3600, conflicts_with_all = ["from", "to"])]
+    #[command(flatten)]
+    range: TimeRangeArgs,
+    /// The former way to write --since, in seconds
+    #[arg(long, hide = true, default_value_t = 3600, conflicts_with_all = ["since", "until", "from", "to"])]
     range_s: u64,
-    /// Like --range-s, with a unit, for example 10m or 12h
-    #[arg(long, value_name = "TIME", value_parser = krakend_settings::parse_duration, conflicts_with_all = ["range_s", "from", "to"])]
-    since: Option<u64>,
-    /// Start time (RFC 3339), for example 2026-11-21T10:00:00Z, instead of --range-s
-    #[arg(long)]
-    from: Option<String>,
-    /// End time (RFC 3339) [default: now]
-    #[arg(long)]
-    to: Option<String>,
     /// Time series resolution, such as 60s or 1h, or 10s for the last few minutes; the series is shown with --backend and in json
     /// and yaml output [default: the finest available]
     #[arg(long)]
     step: Option<String>,
     /// Maximum number of endpoints and backends to list; the rest are summed as (other) [default: all]
     #[arg(long)]
-    top: Option<usize>,
+    limit: Option<usize>,
     /// Sort order [default: by name]
     #[arg(long, value_parser = ["requests", "errors", "p99", "bytes"])]
     order: Option<String>,
@@ -54,53 +62,177 @@ pub struct StatsArgs {
 }
 
 impl StatsArgs {
-    pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
-        let node = match &self.node {
-            Some(name_or_id) => Some(former_nodes::find_id(client, name_or_id).await?),
-            None => None,
+    pub async fn run(mut self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
+        self.take_method_from_endpoint()?;
+        if let Some(name_or_id) = &self.node {
+            self.node = Some(former_nodes::find_id(client, name_or_id).await?);
+        } else if self.fleet.is_none() {
+            self.fleet = default_fleet::configured().map(str::to_owned);
+        }
+        let render = || async { output.render(&self.fetch(client).await?, tables::statistics) };
+        self.watch.show(output, render).await
+    }
+
+    /// Accepts `POST /users`, which is how incidents and objectives name an endpoint.
+    fn take_method_from_endpoint(&mut self) -> anyhow::Result<()> {
+        self.method = self.method.as_deref().map(str::to_uppercase);
+        let endpoint = self.endpoint.as_deref().unwrap_or_default().trim();
+        let Some((method, path)) = endpoint.split_once(' ') else {
+            return Ok(());
         };
-        let range = self
-            .from
-            .is_none()
-            .then(|| self.since.unwrap_or(self.range_s).to_string());
-        // The API sorts rows by name unless `top` is set, so `--order` needs a limit.
-        let top = self.top.or(self.order.is_some().then_some(2_000));
-        let fleet = match (self.fleet, &node) {
-            (None, None) => default_fleet::configured().map(str::to_owned),
-            (fleet, _) => fleet,
-        };
-        let filter = StatisticsFilter {
-            fleet,
-            endpoint: self.endpoint,
-            method: self.method,
-            backend: self.backend,
-        };
-        let path = with_query(
-            "/v1/statistics",
-            &[
-                ("fleet", filter.fleet.clone()),
-                ("node", node),
-                ("endpoint", filter.endpoint.clone()),
-                ("method", filter.method.clone()),
-                ("backend", filter.backend.clone()),
-                ("team", self.team),
-                ("range_s", range),
-                ("from", self.from),
-                ("to", self.to),
-                ("step", self.step),
-                ("top", top.map(|it| it.to_string())),
-                ("order", self.order),
-            ],
+        let path = path.trim_start();
+        if !path.starts_with('/') || !method.chars().all(|letter| letter.is_ascii_alphabetic()) {
+            return Ok(());
+        }
+        let method = method.to_uppercase();
+        ensure!(
+            self.method.as_ref().is_none_or(|flag| *flag == method),
+            "--endpoint names the method {method}, and --method another: leave one out"
         );
-        self.watch
-            .show(output, || async {
-                let response: api::Statistics = client.get(&path).await?;
-                let lacks_backend = filter.backend.is_some() && response.backends.is_empty();
-                if lacks_backend || response.totals.requests == 0 {
-                    filter.validate(client).await?;
-                }
-                output.render(&response, tables::statistics)
-            })
-            .await
+        self.endpoint = Some(path.to_owned());
+        self.method = Some(method);
+        Ok(())
+    }
+
+    async fn fetch(&self, client: &ApiClient) -> anyhow::Result<api::Statistics> {
+        let mut backend = self.backend.clone();
+        let mut statistics: api::Statistics = client.get(&self.path(backend.clone())).await?;
+        for with_scheme in self.backend_with_schemes() {
+            if !statistics.backends.is_empty() {
+                break;
+            }
+            let other: api::Statistics = client.get(&self.path(Some(with_scheme.clone()))).await?;
+            if !other.backends.is_empty() {
+                statistics = other;
+                backend = Some(with_scheme);
+            }
+        }
+        let lacks_backend = backend.is_some() && statistics.backends.is_empty();
+        if lacks_backend || statistics.totals.requests == 0 {
+            let filter = StatisticsFilter {
+                fleet: self.fleet.clone(),
+                endpoint: self.endpoint.clone(),
+                method: self.method.clone(),
+                backend,
+            };
+            filter.validate(client).await?;
+        }
+        if let Some(endpoint) = &self.endpoint {
+            self.retain_own_backends(client, endpoint, &mut statistics)
+                .await;
+        }
+        Ok(statistics)
+    }
+
+    /// Statistics name a host with its scheme, but incidents and `failures` need none.
+    fn backend_with_schemes(&self) -> Vec<String> {
+        match &self.backend {
+            Some(backend) if !backend.starts_with('/') && !backend.contains("://") => {
+                vec![format!("http://{backend}"), format!("https://{backend}")]
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    async fn retain_own_backends(
+        &self,
+        client: &ApiClient,
+        endpoint: &str,
+        statistics: &mut api::Statistics,
+    ) {
+        // A backend that the user has named is shown in any case.
+        if self.backend.is_none() && !statistics.backends.is_empty() {
+            match fetch_serving_version(client, &statistics.fleet).await {
+                Ok(version) => endpoint_backends::retain(
+                    &mut statistics.backends,
+                    &version.document,
+                    endpoint,
+                    self.method.as_deref(),
+                ),
+                Err(error) => print_stderr!(
+                    "warning: the backends of all endpoints are listed, because the serving version cannot be read: {error}"
+                ),
+            }
+        }
+        if let Some(limit) = self.limit {
+            statistics.endpoints.truncate(limit);
+            statistics.backends.truncate(limit);
+        }
+    }
+
+    fn path(&self, backend: Option<String>) -> String {
+        let rows = match self.limit {
+            // Other endpoints' backends must not use up the limit. The API rejects an invalid one.
+            Some(1..=MAX_ROWS) if self.endpoint.is_some() => Some(MAX_ROWS),
+            // The API sorts rows by name unless `top` is set, so `--order` needs a limit.
+            None if self.order.is_some() => Some(MAX_ROWS),
+            limit => limit,
+        };
+        let mut query = vec![
+            ("fleet", self.fleet.clone()),
+            ("node", self.node.clone()),
+            ("endpoint", self.endpoint.clone()),
+            ("method", self.method.clone()),
+            ("backend", backend),
+            ("team", self.team.clone()),
+            ("step", self.step.clone()),
+            ("top", rows.map(|rows| rows.to_string())),
+            ("order", self.order.clone()),
+        ];
+        if let Some(length) = self.range.length_until_now() {
+            query.push(("range_s", Some(length.as_secs().to_string())));
+        } else {
+            query.extend(self.range.to_query());
+        }
+        if !self.range.has_start() {
+            query.push(("range_s", Some(self.range_s.to_string())));
+        }
+        with_query("/v1/statistics", &query)
+    }
+}
+
+async fn fetch_serving_version(client: &ApiClient, fleet: &str) -> anyhow::Result<api::Version> {
+    let number = number_or_serving(client, fleet, None).await?;
+    client
+        .get(&fleet_path(fleet, &format!("/versions/{number}")))
+        .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_support::parse_args;
+
+    fn query(flags: &str, endpoint: Option<&str>) -> anyhow::Result<String> {
+        let mut stats: StatsArgs = parse_args(flags)?;
+        stats.endpoint = endpoint.map(str::to_owned);
+        stats.take_method_from_endpoint()?;
+        Ok(stats.path(None).replace("/v1/statistics?", ""))
+    }
+
+    #[test]
+    fn an_endpoint_may_have_its_method() {
+        assert_eq!(
+            query("", Some("post /a")).expect("a query"),
+            "endpoint=%2Fa&method=POST&range_s=3600"
+        );
+        assert!(query("--method post", Some("POST /a")).is_ok());
+        assert!(query("--method GET", Some("POST /a")).is_err());
+    }
+
+    #[test]
+    fn a_range_that_ends_now_is_measured_by_the_manager() {
+        for (flags, expected) in [
+            ("--since 10m", "range_s=600"),
+            ("--range-s 5", "range_s=5"),
+            ("--from a --to b", "from=a&to=b"),
+            ("--to b", "to=b&range_s=3600"),
+            (
+                "--since 2026-11-21T22:00:00Z",
+                "from=2026-11-21T22%3A00%3A00Z",
+            ),
+        ] {
+            assert_eq!(query(flags, None).expect(flags), expected);
+        }
     }
 }

@@ -1,36 +1,135 @@
-//! The flags that select a time range of at most a day by default.
+//! `--since` and `--until`, the flags of every command that selects a time range.
 
-use jiff::{SignedDuration, Timestamp};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use jiff::Timestamp;
 use krakend_settings::parse_duration;
 
-#[derive(clap::Args)]
+#[derive(Clone, Default, clap::Args)]
 pub struct TimeRangeArgs {
-    /// Length of the time range that ends now, for example 10m or 12h [default: 24h]
-    #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with_all = ["from", "to"])]
-    since: Option<u64>,
-    /// Start time (RFC 3339), for example 2026-11-21T22:00:00Z [default: a day before the end]
-    #[arg(long)]
+    /// Start of the time range: how long ago, such as 10m or 12h, or a time (RFC 3339), such as 2026-11-21T22:00:00Z
+    #[arg(long, value_name = "TIME", value_parser = RangeBound::parse)]
+    since: Option<RangeBound>,
+    /// End of the time range, written like --since [default: now]
+    #[arg(long, value_name = "TIME", value_parser = RangeBound::parse)]
+    until: Option<RangeBound>,
+    // These two are no plain aliases, because the manager validates their values: scripts get exit
+    // code 1 for an invalid time, and not the 2 of a usage error.
+    /// The former name of --since
+    #[arg(long, hide = true, conflicts_with = "since")]
     from: Option<String>,
-    /// End time (RFC 3339) [default: now]
-    #[arg(long)]
+    /// The former name of --until
+    #[arg(long, hide = true, conflicts_with = "until")]
     to: Option<String>,
 }
 
+#[derive(Clone, Copy)]
+enum RangeBound {
+    Ago(Duration),
+    At(Timestamp),
+}
+
+impl RangeBound {
+    fn parse(text: &str) -> Result<Self, &'static str> {
+        if let Ok(seconds) = parse_duration(text) {
+            return Ok(Self::Ago(Duration::from_secs(seconds)));
+        }
+        text.trim().parse().map(Self::At).map_err(|_| {
+            "expected how long ago, such as 90s, 15m, 24h or 30d, or a time with its zone, such as 2026-11-21T22:00:00Z"
+        })
+    }
+
+    fn resolve(self, now: Timestamp) -> Timestamp {
+        match self {
+            Self::At(time) => time,
+            Self::Ago(duration) => {
+                let time = now.checked_sub(duration).unwrap_or_default();
+                time.max(Timestamp::UNIX_EPOCH)
+            }
+        }
+    }
+}
+
+/// The bounds of a range at one moment. The end is exclusive, as in the API.
+#[derive(Clone, Copy, Default)]
+pub struct TimeRange {
+    pub start: Option<Timestamp>,
+    pub end: Option<Timestamp>,
+}
+
+impl TimeRange {
+    pub fn contains(&self, time: Timestamp) -> bool {
+        self.start.is_none_or(|start| start <= time) && self.end.is_none_or(|end| time < end)
+    }
+}
+
 impl TimeRangeArgs {
+    pub fn has_start(&self) -> bool {
+        self.since.is_some() || self.from.is_some()
+    }
+
+    pub fn has_end(&self) -> bool {
+        self.until.is_some() || self.to.is_some()
+    }
+
+    /// The length of a range that ends now, which a manager can measure with its own clock.
+    pub fn length_until_now(&self) -> Option<Duration> {
+        match self.since {
+            Some(RangeBound::Ago(duration)) if !self.has_end() => Some(duration),
+            _ => None,
+        }
+    }
+
     /// Returns the query parameters `from` and `to`.
-    pub fn into_query(self) -> [(&'static str, Option<String>); 2] {
-        let start = |seconds: u64| {
-            let start = Timestamp::now().checked_sub(SignedDuration::from_secs(
-                seconds.try_into().unwrap_or(i64::MAX),
-            ));
-            start
-                .unwrap_or_default()
-                .max(Timestamp::UNIX_EPOCH)
-                .to_string()
-        };
+    pub fn to_query(&self) -> [(&'static str, Option<String>); 2] {
+        let now = Timestamp::now();
+        let format = |bound: RangeBound| bound.resolve(now).to_string();
         [
-            ("from", self.since.map(start).or(self.from)),
-            ("to", self.to),
+            ("from", self.since.map(format).or(self.from.clone())),
+            ("to", self.until.map(format).or(self.to.clone())),
         ]
+    }
+
+    /// Returns the range for a command that filters by itself.
+    pub fn resolve(&self) -> anyhow::Result<TimeRange> {
+        let [start, end] = self.to_query().map(|(name, value)| {
+            let time = value.as_deref().map(str::parse).transpose();
+            time.with_context(|| format!("--{name}: expected a time like 2026-11-21T10:00:00Z"))
+        });
+        Ok(TimeRange {
+            start: start?,
+            end: end?,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_support::parse_args;
+
+    fn range(line: &str) -> TimeRange {
+        let args: TimeRangeArgs = parse_args(line).expect(line);
+        args.resolve().expect(line)
+    }
+
+    #[test]
+    fn a_bound_is_a_duration_or_a_time() {
+        let TimeRange { start, end } = range("--since 2h --until 30m");
+        let length = end.expect("an end").duration_since(start.expect("a start"));
+        assert_eq!(length.as_mins(), 90);
+        for flag in ["--since", "--from"] {
+            let start = range(&format!("{flag} 2026-11-21T23:00:00+01:00")).start;
+            assert_eq!(start, "2026-11-21T22:00:00Z".parse().ok());
+        }
+        assert_eq!(range("--since 9999999d").start, Some(Timestamp::UNIX_EPOCH));
+    }
+
+    #[test]
+    fn a_time_without_its_zone_and_two_starts_are_rejected() {
+        for line in ["--since 2026-11-21T22:00:00", "--since 1h --from a"] {
+            assert!(parse_args::<TimeRangeArgs>(line).is_err(), "{line}");
+        }
     }
 }

@@ -24,7 +24,7 @@ pub struct TimelineArgs {
 impl TimelineArgs {
     pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         let fleet = ("fleet", Some(self.fleet.clone()));
-        let [from, to] = self.range.into_query();
+        let [from, to] = self.range.to_query();
         let query = [fleet.clone(), from, to];
         let timeline: api::Timeline = match client.get(&with_query("/v1/timeline", &query)).await {
             Ok(timeline) => timeline,

@@ -14,6 +14,7 @@ use super::{
     client::{ApiClient, ApiRequest, delete},
     default_fleet,
     hint::hint,
+    item::{fetch_all, format_fields},
     output::OutputFormat,
     table::{HighlightColour, TableCell, TextTable},
     tables::{or_dash, variant_name},
@@ -74,6 +75,12 @@ pub enum TokenCommand {
     },
     /// List join tokens with creator, purpose and state; token values are never shown
     ListJoin(WatchArgs),
+    /// Show an API or join token with its rights and limits; its value is never shown
+    Show {
+        /// Id from `token list` or `token list-join`, or an API token's unique name
+        #[arg(value_name = "TOKEN")]
+        token: String,
+    },
     /// Show or set whether every token that is bound to fleets is isolated, however it was created
     IsolateAll {
         /// true or false [default: show the setting]
@@ -148,6 +155,7 @@ impl TokenCommand {
                 }
                 output.print(&created, |created| text_or_dash(&created["token"]))
             }
+            Self::Show { token } => show(client, &token, output).await,
             Self::IsolateAll { enabled } => isolate_all(client, enabled, output).await,
             Self::CombineRules { enabled } => people::combine_rules(client, enabled, output).await,
             Self::SignOut {
@@ -170,7 +178,7 @@ impl TokenCommand {
             Self::List { signed_in, watch } => {
                 watch
                     .show(output, || async {
-                        let mut list = fetch_all(client, "/v1/tokens", "tokens").await?;
+                        let mut list: Value = fetch_all(client, "/v1/tokens", "tokens").await?;
                         if let Some(tokens) = list["tokens"].as_array_mut() {
                             tokens.retain(|token| (token["exchanged"] == true) == signed_in);
                         }
@@ -181,8 +189,8 @@ impl TokenCommand {
             Self::ListJoin(watch) => {
                 watch
                     .show(output, || async {
-                        let list = fetch_all(client, "/v1/join-tokens", "join_tokens").await?;
-                        let list: api::JoinTokenList = serde_json::from_value(list)?;
+                        let list: api::JoinTokenList =
+                            fetch_all(client, "/v1/join-tokens", "join_tokens").await?;
                         output.render(&list, join_token_table)
                     })
                     .await
@@ -226,18 +234,22 @@ async fn isolate_all(
     )
 }
 
-/// Fetches all pages of a list and merges their `key` arrays.
-async fn fetch_all(client: &ApiClient, path: &str, key: &str) -> anyhow::Result<Value> {
-    let mut list: Value = client.get(path).await?;
-    while let Some(cursor) = list["next_cursor"].as_str() {
-        let path = format!("{path}?cursor={}", percent_encode(cursor));
-        let mut page: Value = client.get(&path).await?;
-        list["next_cursor"] = page["next_cursor"].take();
-        if let (Some(items), Some(more)) = (list[key].as_array_mut(), page[key].as_array_mut()) {
-            items.append(more);
+async fn show(client: &ApiClient, name_or_id: &str, output: OutputFormat) -> anyhow::Result<()> {
+    let id = name_or_id.parse::<uuid::Uuid>().map(|id| id.to_string());
+    // Join tokens come first, because the admin of one fleet may list only those.
+    if let Ok(id) = &id {
+        let list: api::JoinTokenList = fetch_all(client, "/v1/join-tokens", "join_tokens").await?;
+        if let Some(token) = list.join_tokens.iter().find(|token| token.id == *id) {
+            return output.print(token, format_fields);
         }
     }
-    Ok(list)
+    let list: Value = fetch_all(client, "/v1/tokens", "tokens").await?;
+    let id = id.or_else(|_| id_by_name(&list, name_or_id))?;
+    let mut tokens = list["tokens"].as_array().into_iter().flatten();
+    let Some(token) = tokens.find(|token| token["id"] == id) else {
+        bail!("there is no token {id}; `token list` and `token list-join` list them");
+    };
+    output.print(token, format_fields)
 }
 
 /// Returns the id of the API token called `name`. Fails unless there is exactly one.

@@ -7,6 +7,7 @@ use super::{ChangeArgs, ListArgs};
 use crate::{
     client::ApiClient,
     hint::fleet_flag,
+    item::{ItemNotFoundError, format_fields},
     output::OutputFormat,
     tables::{or_dash, table},
 };
@@ -15,6 +16,14 @@ use crate::{
 pub enum RevocationsCommand {
     /// List the revocations, newest first
     List(ListArgs),
+    /// Show a revocation, also one that has ended
+    Show {
+        #[command(flatten)]
+        tokens: ClaimArgs,
+        /// Fleet to use
+        #[arg(long, default_value = "default")]
+        fleet: String,
+    },
     /// Reject the tokens whose claim has a value, and close their WebSockets and streams
     Add {
         #[command(flatten)]
@@ -49,10 +58,31 @@ async fn fetch(client: &ApiClient, list: &ListArgs) -> anyhow::Result<Vec<api::R
     .await
 }
 
+async fn find(
+    client: &ApiClient,
+    tokens: &ClaimArgs,
+    fleet: String,
+) -> anyhow::Result<api::Revocation> {
+    let claim = tokens.claim.trim();
+    let value = tokens.value.trim();
+    let list = ListArgs {
+        fleet,
+        search: Some(value.into()),
+        all: true,
+    };
+    let mut revocations = fetch(client, &list).await?.into_iter();
+    let found =
+        revocations.find(|revocation| revocation.claim == claim && revocation.value == value);
+    found.ok_or_else(|| {
+        let list_command = format!("revocations list --all --fleet {}", list.fleet);
+        ItemNotFoundError::new("revocation of", format!("{claim} {value:?}"), list_command).into()
+    })
+}
+
 impl RevocationsCommand {
     pub fn changed_fleet(&self) -> Option<&str> {
         match self {
-            Self::List(_) => None,
+            Self::List(_) | Self::Show { .. } => None,
             Self::Add { change, .. } | Self::Remove { change, .. } => Some(&change.fleet),
         }
     }
@@ -68,6 +98,9 @@ impl RevocationsCommand {
                     },
                     |it| format_list(it, &list.fleet),
                 )
+            }
+            Self::Show { tokens, fleet } => {
+                output.print(&find(client, &tokens, fleet).await?, format_fields)
             }
             Self::Add {
                 tokens,

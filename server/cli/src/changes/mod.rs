@@ -24,6 +24,9 @@ use crate::{
 };
 use follow::ChangeProgress;
 
+/// The API's limit for one page.
+const MAX_LISTED_CHANGES: u32 = 1_000;
+
 #[derive(clap::Args)]
 pub struct QueueArgs {
     #[command(subcommand)]
@@ -31,20 +34,30 @@ pub struct QueueArgs {
     /// Fleet to use
     #[arg(long, default_value = "default", global = true)]
     fleet: String,
+    #[command(flatten)]
+    list: QueueListArgs,
+}
+
+#[derive(clap::Args)]
+struct QueueListArgs {
     /// Also list the changes that have an outcome
     #[arg(long)]
     all: bool,
     /// Only list this team's changes
     #[arg(long)]
     team: Option<String>,
+    /// Number of changes to list, at most 1,000 [default: 1000]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_LISTED_CHANGES)))]
+    limit: Option<u32>,
     #[command(flatten)]
     watch: WatchArgs,
 }
 
 #[derive(clap::Subcommand)]
 enum QueueCommand {
+    /// List the changes that wait or are under way; the same as `queue` without a subcommand
+    List(QueueListArgs),
     /// Review a change: its author, commit and whole diff, each endpoint's protection, and the traffic of what it removes
-    #[command(alias = "review")]
     Show {
         /// A team's change, such as 7, or the platform's, such as p7
         id: ChangeId,
@@ -125,9 +138,17 @@ impl ChangeId {
 
 impl QueueArgs {
     pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
+        let result = self.run_subcommand(client, output).await;
+        result.map_err(|error| with_searched_fleet(error, &self.fleet))
+    }
+
+    async fn run_subcommand(&self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         let fleet = self.fleet.as_str();
         let change = match &self.command {
-            None => return self.watch.show(output, || self.list(client, output)).await,
+            None => return self.list.run(client, fleet, output).await,
+            Some(QueueCommand::List(list)) => {
+                return list.or(&self.list).run(client, fleet, output).await;
+            }
             Some(QueueCommand::Show { id }) => {
                 return review::show(client, fleet, *id, output).await;
             }
@@ -163,23 +184,69 @@ impl QueueArgs {
         };
         output.print(&change, ChangeProgress::status_line)
     }
+}
 
-    async fn list(&self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<String> {
+/// A change's id is valid only in its fleet, and a profile may have selected another one.
+fn with_searched_fleet(mut error: anyhow::Error, fleet: &str) -> anyhow::Error {
+    if let Some(response) = error.downcast_mut::<ApiResponseError>()
+        && response.kind() == "no-such-publication"
+    {
+        let detail = &response.problem.detail;
+        let missing = detail.split(':').next().unwrap_or_default();
+        response.problem.detail = format!(
+            "{missing} in fleet {fleet}: `queue list --all{}` lists those that are retained, and --fleet selects another fleet",
+            fleet_flag(fleet)
+        );
+    }
+    error
+}
+
+impl QueueListArgs {
+    /// Adds the flags that stand before the verb, as in `queue --all list`.
+    fn or(&self, earlier: &Self) -> Self {
+        Self {
+            all: self.all || earlier.all,
+            team: self.team.clone().or(earlier.team.clone()),
+            limit: self.limit.or(earlier.limit),
+            watch: WatchArgs {
+                watch: self.watch.watch.or(earlier.watch.watch),
+            },
+        }
+    }
+
+    async fn run(
+        &self,
+        client: &ApiClient,
+        fleet: &str,
+        output: OutputFormat,
+    ) -> anyhow::Result<()> {
+        self.watch
+            .show(output, || self.render(client, fleet, output))
+            .await
+    }
+
+    async fn render(
+        &self,
+        client: &ApiClient,
+        fleet: &str,
+        output: OutputFormat,
+    ) -> anyhow::Result<String> {
+        let limit = self.limit.unwrap_or(MAX_LISTED_CHANGES);
         let query = [
             ("team", self.team.clone()),
             ("pending", (!self.all).then(|| "true".into())),
-            ("limit", Some("1000".into())),
+            ("limit", Some(limit.to_string())),
         ];
-        let path = |collection| with_query(&fleet_path(&self.fleet, collection), &query);
+        let path = |collection| with_query(&fleet_path(fleet, collection), &query);
         let changes = client.get::<api::ChangeList>(&path("/changes")).await;
         if output == OutputFormat::Table {
             let changes = match changes {
                 Err(error) if is_unknown_route(&error) => {
-                    released::list(client, &self.fleet, &path("/publications")).await?
+                    released::list(client, fleet, &path("/publications")).await?
                 }
                 changes => changes?,
             };
-            return Ok(format_list(&changes, &self.fleet));
+            return Ok(format_list(&changes, fleet));
         }
         // Scripts take every id in `publications` for a team's.
         let mut printed: Value = client.get(&path("/publications")).await?;
@@ -275,4 +342,38 @@ fn format_list(list: &api::ChangeList, fleet: &str) -> String {
         .iter()
         .map(|blocker| format!("\nthe queue waits, because {blocker}"));
     format!("{table}{}", String::from_iter(notes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_support::{mock_manager, parse_args};
+
+    #[tokio::test]
+    async fn a_missing_change_names_the_fleet_that_was_searched() {
+        let problem = json!({
+            "type": "urn:x:no-such-publication", "title": "", "status": 404, "detail": "there is no change 7: list them",
+        });
+        let (client, _) = mock_manager(vec![("404 Not Found", problem.to_string())]).await;
+        let queue: QueueArgs = parse_args("approve 7 --fleet shop").expect("flags");
+        let error = queue.run(&client, OutputFormat::Table).await;
+        let message = error.expect_err("no change").to_string();
+        assert!(
+            message
+                .starts_with("there is no change 7 in fleet shop: `queue list --all --fleet shop`"),
+            "{message}"
+        );
+    }
+
+    #[tokio::test]
+    async fn the_flags_of_the_list_count_on_both_sides_of_its_verb() {
+        let (client, requests) = mock_manager(vec![("200 OK", r#"{"changes": []}"#.into())]).await;
+        let queue: QueueArgs = parse_args("--team a --all list --limit 5").expect("flags");
+        queue
+            .run(&client, OutputFormat::Table)
+            .await
+            .expect("listed");
+        let request = requests.try_recv().expect("a request");
+        assert!(request.contains("/changes?team=a&limit=5 "), "{request}");
+    }
 }

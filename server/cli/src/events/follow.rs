@@ -6,7 +6,11 @@ use http::StatusCode;
 use http_body_util::BodyExt;
 use krakend_api as api;
 
-use super::sse::{SseMessage, SseParser};
+use super::{
+    collect_newest,
+    filter::EventFilter,
+    sse::{SseMessage, SseParser},
+};
 use crate::{
     client::{ApiClient, ApiRequest},
     error_report,
@@ -25,17 +29,21 @@ pub async fn run(
     history_path: &str,
     stream_path: &str,
     limit: usize,
+    filter: EventFilter,
     output: OutputFormat,
 ) -> anyhow::Result<()> {
-    let newest: api::EventList = client.get(history_path).await?;
-    for event in newest.events.iter().take(limit).rev() {
+    let first_page: api::EventList = client.get(history_path).await?;
+    let last_event_id = match first_page.events.first() {
+        Some(event) => format!("{}.{}", event.index, event.position),
+        None => first_page.oldest_index.to_string(),
+    };
+    let newest = collect_newest(client, history_path, first_page, limit, &filter).await?;
+    for event in newest.events.iter().rev() {
         output.print_item(event, format_event)?;
     }
     let mut reader = EventStreamReader {
-        last_event_id: match newest.events.first() {
-            Some(event) => format!("{}.{}", event.index, event.position),
-            None => newest.oldest_index.to_string(),
-        },
+        last_event_id,
+        filter,
         has_connected: false,
         retrier: PollRetrier::new(output),
         output,
@@ -57,6 +65,7 @@ struct EventStreamReader {
     last_event_id: String,
     has_connected: bool,
     retrier: PollRetrier,
+    filter: EventFilter,
     output: OutputFormat,
 }
 
@@ -93,7 +102,9 @@ impl EventStreamReader {
         };
         if !message.data.is_empty() {
             let event: api::Event = serde_json::from_str(&message.data)?;
-            self.output.print_item(&event, format_event)?;
+            if self.filter.matches(&event) {
+                self.output.print_item(&event, format_event)?;
+            }
         }
         self.last_event_id = id;
         Ok(())

@@ -25,7 +25,7 @@ pub struct NodeListArgs {
     state: Option<String>,
     /// Only list nodes whose name, id, gateway address or labels contain this text
     #[arg(short = 'q', long, value_name = "TEXT")]
-    query: Option<String>,
+    search: Option<String>,
     /// Only list nodes with this label, for example zone=ams, or zone for any value; if repeated, nodes must have all the labels
     #[arg(long, value_name = "KEY[=VALUE]", value_delimiter = ',', value_parser = LabelSelector::parse)]
     label: Vec<LabelSelector>,
@@ -44,7 +44,7 @@ impl NodeListArgs {
 
     async fn fetch(&self, client: &ApiClient) -> anyhow::Result<api::NodeList> {
         let query = self
-            .query
+            .search
             .as_ref()
             .map(|it| format!("&q={}", percent_encode(it)));
         let query = query.unwrap_or_default();
@@ -80,7 +80,7 @@ impl NodeListArgs {
     }
 
     fn render(&self, list: &api::NodeList) -> String {
-        let filters = [&self.fleet, &self.state, &self.query];
+        let filters = [&self.fleet, &self.state, &self.search];
         let is_filtered = filters.iter().any(|it| it.is_some()) || !self.label.is_empty();
         match &self.group_by {
             _ if is_filtered && list.nodes.is_empty() && list.former.is_empty() => {

@@ -7,7 +7,35 @@ use crate::{
     resource_update::{HiddenSettings, update, update_with},
 };
 
+pub struct StoreOutcome {
+    pub stored: api::StoredDestination,
+    /// The manager drops the stored authorization when the URL changes.
+    pub has_lost_authorization: bool,
+}
+
 pub async fn store(
+    client: &ApiClient,
+    name: &str,
+    request: api::DestinationRequest,
+    replace: bool,
+) -> anyhow::Result<StoreOutcome> {
+    let is_at_risk =
+        request.authorization.is_none() && has_authorization(client, name).await == Some(true);
+    let response = write(client, &super::path(name), request, replace).await?;
+    Ok(StoreOutcome {
+        stored: serde_json::from_slice(&response)?,
+        has_lost_authorization: is_at_risk && has_authorization(client, name).await == Some(false),
+    })
+}
+
+/// Only the installation's dump reveals this. Returns `None` if it cannot be read, which must not
+/// prevent the write.
+async fn has_authorization(client: &ApiClient, name: &str) -> Option<bool> {
+    let dump: serde_json::Value = client.get("/v1/installation").await.ok()?;
+    Some(dump["destinations"][name]["authorization"].is_string())
+}
+
+async fn write(
     client: &ApiClient,
     path: &str,
     request: api::DestinationRequest,
@@ -54,6 +82,28 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::test_support::mock_manager;
+
+    #[tokio::test]
+    async fn a_dropped_authorization_is_reported_and_a_retained_one_is_not() {
+        let destination = json!({"name": "team", "format": "json", "origin": "https://a", "fleets": [], "severity": "info", "pending": 0});
+        let dump = |value: Value| json!({"destinations": {"team": {"authorization": value}}});
+        for after in [Value::Null, json!("${env:A}")] {
+            let responses = [
+                dump(json!("${env:A}")),
+                destination.clone(),
+                json!({"destination": destination}),
+                dump(after.clone()),
+            ];
+            let (client, _) =
+                mock_manager(responses.map(|body| ("200 OK", body.to_string())).into()).await;
+            let request = serde_json::from_value(json!({"url": "https://b"})).expect("a request");
+            let outcome = store(&client, "team", request, false)
+                .await
+                .expect("stored");
+            assert_eq!(outcome.has_lost_authorization, after.is_null());
+        }
+    }
 
     #[test]
     fn a_new_url_retains_the_format_and_the_filters() {

@@ -12,13 +12,30 @@ use super::{
 use crate::{
     api_path::{fleet_path, percent_encode},
     client::{ApiClient, delete},
+    hint::fleet_flag,
     input::read_file,
+    item::{ItemNotFoundError, format_fields},
     output::OutputFormat,
     resource_update::{HiddenSettings, update, update_with},
+    tables::{or_dash, table},
 };
 
 #[derive(clap::Subcommand)]
 pub enum ExternalCheckCommand {
+    /// List a fleet's checks
+    List {
+        /// Fleet to use
+        #[arg(long, default_value = "default")]
+        fleet: String,
+    },
+    /// Show a check; its secrets are never shown
+    Show {
+        /// Check name, as shown by `fleets check list`
+        name: String,
+        /// Fleet to use
+        #[arg(long, default_value = "default")]
+        fleet: String,
+    },
     /// Add or change a check; needs an admin token
     ///
     /// The leader runs the check during each verification window. Two consecutive failures fail the rollout; a check that returns
@@ -27,7 +44,7 @@ pub enum ExternalCheckCommand {
     Set(Box<SetExternalCheckArgs>),
     /// Remove a check; needs an admin token
     Remove {
-        /// Check name, as shown by `fleets policy`
+        /// Check name, as shown by `fleets check list`
         name: String,
         /// Fleet to use
         #[arg(long, default_value = "default")]
@@ -93,7 +110,14 @@ impl ExternalCheckCommand {
     pub fn fleet(&self) -> &str {
         match self {
             Self::Set(set) => &set.fleet,
-            Self::Remove { fleet, .. } => fleet,
+            Self::List { fleet } | Self::Show { fleet, .. } | Self::Remove { fleet, .. } => fleet,
+        }
+    }
+
+    pub fn changed_fleet(&self) -> Option<&str> {
+        match self {
+            Self::List { .. } | Self::Show { .. } => None,
+            Self::Set(_) | Self::Remove { .. } => Some(self.fleet()),
         }
     }
 
@@ -104,6 +128,20 @@ impl ExternalCheckCommand {
         let path =
             |name: &str| fleet_path(fleet, &format!("/policy/checks/{}", percent_encode(name)));
         match self {
+            Self::List { .. } => {
+                let list = serde_json::json!({ "checks": before.checks });
+                return output.print(&list, |_| format_list(&before.checks, fleet));
+            }
+            Self::Show { name, .. } => {
+                if let Some(check) = before.checks.iter().find(|check| check.name == *name) {
+                    return output.print(check, format_fields);
+                }
+                let names = before.checks.iter().map(|check| check.name.as_str());
+                let list_command = format!("fleets check list --fleet {fleet}");
+                return Err(ItemNotFoundError::new("check", name, list_command)
+                    .with_known(names)
+                    .into());
+            }
             Self::Set(set) => {
                 let request = set.request()?;
                 let path = path(&set.name);
@@ -128,6 +166,27 @@ impl ExternalCheckCommand {
         }
         output.print(&lookup::fetch(client, fleet).await?, format_policy)
     }
+}
+
+fn format_list(checks: &[api::ExternalCheck], fleet: &str) -> String {
+    if checks.is_empty() {
+        return format!(
+            "no checks in fleet {fleet}: add one with `fleets check set NAME --webhook URL{}`",
+            fleet_flag(fleet)
+        );
+    }
+    let mut table = table(&["name", "kind", "url", "min", "max", "query"]);
+    for check in checks {
+        table.add_row([
+            check.name.clone(),
+            check.kind.clone(),
+            check.url.clone(),
+            or_dash(check.min),
+            or_dash(check.max),
+            or_dash(check.query.as_ref()),
+        ]);
+    }
+    table.to_string()
 }
 
 impl SetExternalCheckArgs {
