@@ -23,6 +23,7 @@ use super::{
     openapi::OpenApiCommand,
     options::ClientOptions,
     output::OutputFormat,
+    profile::ProfilesCommand,
     requests, rollout, secret,
     silences::SilencesCommand,
     stats, status,
@@ -141,6 +142,9 @@ pub enum OperatorCommand {
     Logout,
     /// Show the name, role and fleets of the token in use
     Whoami,
+    /// List, create or switch the profiles, which name managers, a token file and a fleet
+    #[command(subcommand)]
+    Profiles(ProfilesCommand),
     /// Manage API tokens, and join tokens for nodes
     #[command(subcommand)]
     Token(tokens::TokenCommand),
@@ -226,6 +230,7 @@ async fn dispatch(
         OperatorCommand::Openapi(command) => command.run(output),
         OperatorCommand::Logout => login::logout(options).await,
         OperatorCommand::Whoami => login::whoami(client()?, output).await,
+        OperatorCommand::Profiles(command) => command.run(options),
         OperatorCommand::Dump(dump) => dump.run(client()?, output).await,
         OperatorCommand::Diff(file) => file.diff(client()?, output).await,
         OperatorCommand::Apply(file) => file.apply(client()?, output).await,

@@ -5,7 +5,9 @@ use std::fmt::Write as _;
 use clap::Command;
 
 /// The end of both programs' long help.
-pub const CLIENT_NOTES: &str = "Commands find their manager by --server or --profile, then KRAKEND_CM_SERVER, then the current profile of ~/.config/krakend-cm/config.yml (`current: NAME`, and below `profiles:` for each name `servers`, `token_file`, `ca_file` and `fleet`), and try the next when one does not answer. The token comes from --token-file or --profile, then KRAKEND_CM_TOKEN or KRAKEND_CM_TOKEN_FILE, then the current profile. Each manager serves the handbook at /docs.
+pub const CLIENT_NOTES: &str = "Each resource takes `list` and `show`, and lists without a verb. Its singular and plural both work, as do `ls`, `get`, `create`, `add`, `delete` and `rm` where they are unambiguous.
+
+Commands find their manager by --server or --profile, then KRAKEND_CM_SERVER, then the current profile of ~/.config/krakend-cm/config.yml (`current: NAME`, and below `profiles:` for each name `servers`, `token_file`, `ca_file` and `fleet`; `profiles` edits it), and try the next when one does not answer. The token comes from --token-file or --profile, then KRAKEND_CM_TOKEN or KRAKEND_CM_TOKEN_FILE, then the current profile. Each manager serves the handbook at /docs.
 
 Exit codes: 0 success (`status`: healthy); 1 error, or no manager reached; 2 usage error (`status`: degraded); while waiting for a rollout: 3 it failed or a gateway refuses the version, 4 timed out, 5 a newer one replaced it.";
 
@@ -22,7 +24,7 @@ pub const GROUPS: [CommandGroup; 9] = [
     CommandGroup { title: "Incidents", commands: &["incidents", "objectives", "silences", "notifications"] },
     CommandGroup { title: "Traffic and history", commands: &["stats", "failures", "requests", "timeline", "events"] },
     CommandGroup { title: "Clients", commands: &["api-keys", "revocations", "limits"] },
-    CommandGroup { title: "Operators", commands: &["login", "logout", "whoami", "token", "audit"] },
+    CommandGroup { title: "Operators", commands: &["login", "logout", "whoami", "profiles", "token", "audit"] },
     CommandGroup { title: "Installation", commands: &["dump", "diff", "apply", "license", "snapshot", "recover"] },
     CommandGroup { title: "Managers", commands: &["managers", "feature-level", "budget", "clock", "secret", "keyring"] },
     CommandGroup { title: "Tools", commands: &["log", "log-level", "debug", "https-ca", "kubernetes-secret", "completion", "man"] },
@@ -70,9 +72,12 @@ pub const EXAMPLES: &[Example] = &[
     example("notifications add", "team --format slack --url-file url.txt", "Send incidents to Slack"),
     example("requests", "--failed", "Show recent failed requests"),
     example("api-keys create", "acme", "Create a key for a client"),
+    example("profiles create", "staging --server https://staging.example.org:9897 --fleet shop", "Name another group of managers"),
+    example("profiles use", "staging", "Send the next commands there"),
     example("token create", "ci --grant publish --fleets shop --ttl 90d", "Create a pipeline's token for one fleet"),
     example("token create-join", "> join-token", "Create a token for a new node"),
     example("apply", "installation.yml", "Apply a file that `dump` has printed"),
+    example("apply", "installation/ --prune", "Apply all files of a directory, and delete what none of them has"),
     example("snapshot save", "cluster.backup", "Download and verify a backup"),
     example("completion", "bash > /etc/bash_completion.d/krakend-cm", "Install the completions for bash"),
 ];

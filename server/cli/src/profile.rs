@@ -1,6 +1,9 @@
 //! Resolves the managers, the token and the default fleet that a command uses. Flags (including `--profile`) take precedence, then the environment,
 //! then the `current` profile in `~/.config/krakend-cm/config.yml`.
 
+mod command;
+mod edit;
+
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
@@ -8,30 +11,69 @@ use std::{
 
 use anyhow::{Context, bail};
 use krakend_settings::{parse_list, read_text, texts};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::{credentials::IdTokenSource, hint::hint, logins::Logins, options::ClientOptions};
+pub use command::ProfilesCommand;
 
 const DEFAULT_SERVER: &str = "http://127.0.0.1:9897";
 
 /// The contents of the profiles file, `config.yml`.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 struct ProfilesFile {
     /// The profile that is used when none is named.
+    #[serde(skip_serializing_if = "Option::is_none")]
     current: Option<String>,
     profiles: BTreeMap<String, ConnectionProfile>,
 }
 
 /// The addresses and credentials for one group of managers.
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 struct ConnectionProfile {
-    #[serde(deserialize_with = "texts")]
+    #[serde(deserialize_with = "texts", skip_serializing_if = "Option::is_none")]
     servers: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     token_file: Option<PathBuf>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     ca_file: Option<PathBuf>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     fleet: Option<String>,
+}
+
+impl ProfilesFile {
+    fn path(options: &ClientOptions) -> Option<PathBuf> {
+        let default = || Some(config_dir()?.join("config.yml"));
+        options.config.clone().or_else(default)
+    }
+
+    /// A missing file is an error only if `options` name it.
+    fn load(path: &Path, options: &ClientOptions) -> anyhow::Result<Self> {
+        match read_text(path) {
+            Ok(text) => Self::parse(&text, path),
+            Err(error)
+                if options.config.is_none() && error.kind() == std::io::ErrorKind::NotFound =>
+            {
+                Ok(Self::default())
+            }
+            Err(error) => Err(error).with_context(|| format!("reading {}", path.display())),
+        }
+    }
+
+    fn parse(text: &str, path: &Path) -> anyhow::Result<Self> {
+        if text.trim().is_empty() {
+            return Ok(Self::default());
+        }
+        // Only the untyped form notices a profile that occurs twice.
+        let untyped = serde_yaml_ng::from_str::<serde_yaml_ng::Value>(text);
+        untyped.and_then(|_| serde_yaml_ng::from_str(text)).with_context(|| {
+            format!(
+                "{} is invalid; expected `profiles:`, under it a name, and under that `servers: [URL]`, `token_file: FILE`, `ca_file: FILE`, `fleet: NAME`",
+                path.display()
+            )
+        })
+    }
 }
 
 /// The effective connection settings of one invocation.
@@ -85,33 +127,10 @@ impl ConnectionSettings {
 
     /// The settings that flags, variables and the profile name.
     pub fn load_named(options: &ClientOptions) -> anyhow::Result<Self> {
-        let (path, is_explicit) = match (&options.config, config_dir()) {
-            (Some(path), _) => (path.clone(), true),
-            (None, Some(dir)) => (dir.join("config.yml"), false),
-            (None, None) => return Self::resolve(options, ProfilesFile::default(), None),
+        let Some(path) = ProfilesFile::path(options) else {
+            return Self::resolve(options, ProfilesFile::default(), None);
         };
-        let text = match read_text(&path) {
-            Ok(text) => text,
-            Err(error) if !is_explicit && error.kind() == std::io::ErrorKind::NotFound => {
-                String::new()
-            }
-            Err(error) => {
-                return Err(error).with_context(|| format!("reading {}", path.display()));
-            }
-        };
-        let file: ProfilesFile = if text.trim().is_empty() {
-            ProfilesFile::default()
-        } else {
-            // Only the untyped form notices a profile that occurs twice.
-            let untyped = serde_yaml_ng::from_str::<serde_yaml_ng::Value>(&text);
-            untyped.and_then(|_| serde_yaml_ng::from_str(&text)).with_context(|| {
-                format!(
-                    "{} is invalid; expected `profiles:`, under it a name, and under that `servers: [URL]`, `token_file: FILE`, `ca_file: FILE`, `fleet: NAME`",
-                    path.display()
-                )
-            })?
-        };
-        Self::resolve(options, file, Some(&path))
+        Self::resolve(options, ProfilesFile::load(&path, options)?, Some(&path))
     }
 
     fn resolve(
