@@ -6,6 +6,8 @@
 
 mod line;
 mod table;
+#[cfg(test)]
+mod tests;
 
 use clap::{Arg, ArgAction, Command};
 
