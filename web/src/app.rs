@@ -63,6 +63,7 @@ fn App(is_failover: bool) -> impl IntoView {
 #[component]
 fn PageRouter(store: AppStore) -> impl IntoView {
     let page = Memo::new(move |_| store.location.with(|location| location.page.clone()));
+    pages::teams::drop_unknown_team(store);
     Effect::new(move |_| {
         let name = store
             .location
@@ -77,18 +78,24 @@ fn PageRouter(store: AppStore) -> impl IntoView {
     let kind = Memo::new(move |_| match page.get() {
         PageRoute::Versions(_) => PageRoute::Versions(None),
         PageRoute::Incidents(_) => PageRoute::Incidents(None),
-        PageRoute::Endpoints => PageRoute::Editor,
+        PageRoute::EndpointForm => PageRoute::Editor,
         other => other,
     });
     // Another fleet gets a new page, so that no dialog, input or pending request carries over.
     let mounted = Memo::new(move |_| (kind.get(), store.fleet_name.get()));
+    Effect::new(move |_| {
+        mounted.track();
+        browser::scroll_to_top("#sheet");
+    });
     move || match mounted.get().0 {
         PageRoute::Overview => view! { <OverviewPage store /> }.into_any(),
         PageRoute::Nodes => view! { <pages::nodes::NodesPage store /> }.into_any(),
         PageRoute::Node(id) => view! { <pages::node::NodePage store id /> }.into_any(),
+        PageRoute::Catalog => view! { <pages::endpoints::CatalogPage store /> }.into_any(),
+        PageRoute::Endpoint => view! { <pages::endpoints::EndpointPage store /> }.into_any(),
         PageRoute::Traffic => view! { <pages::traffic::TrafficPage store /> }.into_any(),
         PageRoute::Versions(_) => view! { <pages::configuration::VersionsPage store /> }.into_any(),
-        PageRoute::Endpoints | PageRoute::Editor => {
+        PageRoute::EndpointForm | PageRoute::Editor => {
             view! { <pages::configuration::EditorPage store /> }.into_any()
         }
         PageRoute::Drift => view! { <pages::configuration::DriftPage store /> }.into_any(),
@@ -102,6 +109,7 @@ fn PageRouter(store: AppStore) -> impl IntoView {
         PageRoute::Objectives => view! { <pages::incidents::ObjectivesPage store /> }.into_any(),
         PageRoute::Silences => view! { <pages::incidents::SilencesPage store /> }.into_any(),
         PageRoute::ApiKeys => view! { <pages::access::ApiKeysPage store /> }.into_any(),
+        PageRoute::ApiKey(name) => view! { <pages::access::ApiKeyPage store name /> }.into_any(),
         PageRoute::Revocations => view! { <pages::access::RevocationsPage store /> }.into_any(),
         PageRoute::RateLimits => view! { <pages::access::RateLimitsPage store /> }.into_any(),
         PageRoute::Notifications => {

@@ -26,6 +26,9 @@ pub struct DemoArgs {
     /// Go through the scenario by itself: one line a step, one line of JSON at the end, exit 0 or 1
     #[arg(long)]
     once: bool,
+    /// Start a company's installation: two fleets, five teams, 152 endpoints, 40 API keys, and changes to review
+    #[arg(long, conflicts_with_all = ["once", "gateway"])]
+    company: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -43,6 +46,7 @@ pub fn run(args: &DemoArgs) -> Result<()> {
     let krakend = match args.gateway {
         Some(GatewayKind::Krakend) => Some(krakend::ensure()?.context(NO_KRAKEND_MESSAGE)?),
         Some(GatewayKind::Embedded) => None,
+        None if args.company => None,
         None => krakend::find_installed(),
     };
     let gateway = krakend.as_ref().map_or("embedded", |_| "krakend");
@@ -66,6 +70,9 @@ pub fn run(args: &DemoArgs) -> Result<()> {
     }
     if args.once {
         scenario.arg("--once");
+    }
+    if args.company {
+        scenario.arg("--company");
     }
     // Replace this process, so that Ctrl-C goes directly to the scenario, which has to clean up.
     let error = scenario.exec();

@@ -38,6 +38,8 @@ struct BackendState {
     calls: BTreeMap<String, u64>,
     slow_in_flight: usize,
     is_failing: bool,
+    /// If set, every path has a document, which takes about this long.
+    service_latency: Option<Duration>,
 }
 
 impl SampleBackend {
@@ -57,6 +59,17 @@ impl SampleBackend {
             state,
             server,
         })
+    }
+
+    /// Like [`Self::start`], for a backend that stands for any service: every path has a document.
+    pub(crate) async fn start_service(port: u16, latency: Duration) -> Result<Self> {
+        let backend = Self::start(port).await?;
+        backend.state.lock().service_latency = Some(latency);
+        Ok(backend)
+    }
+
+    pub fn address(&self) -> SocketAddr {
+        self.address
     }
 
     /// Returns the base URL, `http://host:port`.
@@ -132,7 +145,15 @@ async fn handle_request(
         tokio::time::sleep(SLOW_DELAY).await;
         state.lock().slow_in_flight -= 1;
     }
-    let (status, body) = match document(kind, rest) {
+    let mut found = document(kind, rest);
+    let service_latency = state.lock().service_latency;
+    if let Some(latency) = service_latency {
+        // A few responses take several times as long as most.
+        let factor = 0.5 - 0.5 * rand::random_range(0.001..1.0_f64).ln();
+        tokio::time::sleep(latency.mul_f64(factor)).await;
+        found = found.or_else(|| Some(json!({"path": head.uri.path()})));
+    }
+    let (status, body) = match found {
         _ if state.lock().is_failing => (StatusCode::SERVICE_UNAVAILABLE, json!({})),
         Some(body) => (StatusCode::OK, body),
         None => (StatusCode::NOT_FOUND, json!({"error": "no such document"})),
@@ -150,6 +171,7 @@ fn document(kind: &str, rest: &str) -> Option<Value> {
         "orders" => number.map(|id| json!({"order_id": id, "lines": [{"article": "gateway", "count": 3}], "open": id % 2 == 0})),
         "versions" => number.map(|version| json!({"version": version})),
         "documents" => Some(json!({"name": rest, "text": "passed on as it is"})),
+        "keys" => Some(crate::tokens::key_set()),
         "slow" => Some(json!({"slow": true})),
         _ => None,
     }

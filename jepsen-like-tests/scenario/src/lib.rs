@@ -3,6 +3,7 @@
 //! - [`process`], [`managers`], [`nodes`]: the processes, each with its own settings, ports and log
 //! - [`backend`], [`traffic`], [`ledger`]: a sample backend, steady traffic, and a record of every request
 //! - [`steps`]: the scenario, one file per step; [`scenario`] runs them in order, [`report`] formats the results
+//! - [`company`]: an installation with fleets, teams and customers
 //! - [`browser`]: drives the dashboard in a real browser
 //!
 //! This crate knows nothing of the binaries' internals. It uses only their files, flags, HTTP interfaces and log lines.
@@ -10,6 +11,7 @@
 pub mod api;
 pub mod backend;
 pub mod browser;
+pub mod company;
 pub mod documents;
 pub mod http;
 pub mod ledger;

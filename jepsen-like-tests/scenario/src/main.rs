@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use clap::Parser;
+use krakend_scenario::company::run_company;
 use krakend_scenario::options::sibling_bin_dir;
 use krakend_scenario::wait::shutdown_signal;
 use krakend_scenario::{GatewayKind, ScenarioOptions, run_interactively, run_once};
@@ -31,6 +32,9 @@ struct ScenarioArguments {
     /// Go through the scenario, print one line a step and one line of JSON at the end; exit 0 or 1
     #[arg(long)]
     once: bool,
+    /// Start two fleets with five teams, 152 endpoints and 40 API keys
+    #[arg(long, conflicts_with = "once")]
+    company: bool,
 }
 
 #[tokio::main]
@@ -39,11 +43,13 @@ async fn main() -> Result<ExitCode> {
     let krakend_bin = arguments
         .krakend_bin
         .or_else(krakend_test_tools::installed_krakend);
-    let gateway = arguments.gateway.unwrap_or(if krakend_bin.is_some() {
-        GatewayKind::Krakend
-    } else {
-        GatewayKind::Embedded
-    });
+    let gateway = arguments
+        .gateway
+        .unwrap_or(if krakend_bin.is_some() && !arguments.company {
+            GatewayKind::Krakend
+        } else {
+            GatewayKind::Embedded
+        });
     if gateway == GatewayKind::Krakend {
         krakend_bin.as_ref().context(
             "no krakend on the PATH: run `cargo xtask setup`, or take --gateway embedded",
@@ -67,6 +73,10 @@ async fn main() -> Result<ExitCode> {
         krakend_bin,
     };
     let mut print_line = |line: &str| println!("{line}");
+    if arguments.company {
+        run_company(options, &mut print_line, shutdown_signal()).await?;
+        return Ok(ExitCode::SUCCESS);
+    }
     if !arguments.once {
         run_interactively(options, &mut print_line, shutdown_signal()).await?;
         return Ok(ExitCode::SUCCESS);

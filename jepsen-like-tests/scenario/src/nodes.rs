@@ -41,7 +41,24 @@ impl NodeProcess {
         join_token: &Path,
         ports: [u16; PORTS_PER_NODE],
     ) -> Result<Self> {
-        let name = format!("node-{}", index + 1);
+        Self::named(
+            format!("node-{}", index + 1),
+            index,
+            options,
+            seed,
+            join_token,
+            ports,
+        )
+    }
+
+    pub(crate) fn named(
+        name: String,
+        index: usize,
+        options: &ScenarioOptions,
+        seed: SocketAddr,
+        join_token: &Path,
+        ports: [u16; PORTS_PER_NODE],
+    ) -> Result<Self> {
         let dir = options.dir.join(&name);
         std::fs::create_dir_all(&dir).with_context(|| format!("make {}", dir.display()))?;
         let [public, gossip, api] = ports.map(loopback);

@@ -19,7 +19,7 @@ use crate::wait::ms_since;
 /// How many log lines of each process a failure report includes.
 const LOG_TAIL_LINES: usize = 40;
 /// The port that the manual names. The demo's first manager uses it if it is free.
-const DASHBOARD_PORT: u16 = 9897;
+pub(crate) const DASHBOARD_PORT: u16 = 9897;
 
 /// Collects and prints the results of the steps.
 struct StepRunner<'a> {
@@ -279,7 +279,7 @@ async fn start_demo(cluster: &mut ScenarioCluster, print_line: &mut dyn FnMut(&s
 
 /// Stops the nodes with SIGTERM, so that their gateways exit too, and then the managers. Dropping the cluster kills any remaining
 /// processes.
-async fn shut_down(mut cluster: ScenarioCluster) {
+pub(crate) async fn shut_down(mut cluster: ScenarioCluster) {
     cluster.traffic.stop().await;
     let timeout = std::time::Duration::from_secs(10);
     for node in cluster

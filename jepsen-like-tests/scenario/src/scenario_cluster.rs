@@ -1,6 +1,6 @@
 //! The managers, nodes, backend and traffic of a scenario run, and how they are wired together.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -168,12 +168,25 @@ impl ScenarioCluster {
     /// # Errors
     /// No reserved ports are left, or a file cannot be written.
     pub fn prepare_node(&mut self, index: usize) -> Result<NodeProcess> {
+        self.prepare_named_node(
+            index,
+            format!("node-{}", index + 1),
+            &self.join_token_file(),
+        )
+    }
+
+    pub(crate) fn prepare_named_node(
+        &mut self,
+        index: usize,
+        name: String,
+        join_token: &Path,
+    ) -> Result<NodeProcess> {
         let ports = self
             .spare_node_ports
             .pop()
             .context("no ports left for another node")?;
         let seed = self.managers[index % self.managers.len()].node_address;
-        NodeProcess::new(index, &self.options, seed, &self.join_token_file(), ports)
+        NodeProcess::named(name, index, &self.options, seed, join_token, ports)
     }
 
     /// The path of the join token that all nodes use.
@@ -343,7 +356,7 @@ impl ScenarioCluster {
 }
 
 /// Returns the demo's instructions: addresses to open and commands to try.
-pub fn demo_guide(cluster: &ScenarioCluster, next_version: &std::path::Path) -> String {
+pub fn demo_guide(cluster: &ScenarioCluster, next_version: &Path) -> String {
     let client = cluster.options.bin_dir.join("krakendctl");
     let server = format!(
         "--server http://{} --token-file {}",

@@ -15,13 +15,17 @@ fn key_file(dir: &Path) -> PathBuf {
     dir.join("keys.json")
 }
 
+pub(crate) fn key_set() -> Value {
+    let key = json!({"kty": "oct", "alg": "HS256", "kid": "1", "k": BASE64_URL_SAFE_NO_PAD.encode(SECRET)});
+    json!({"keys": [key]})
+}
+
 /// Writes the key set that [`validator`] names.
 ///
 /// # Errors
 /// The file cannot be written.
 pub fn write_key_set(dir: &Path) -> Result<()> {
-    let key = json!({"kty": "oct", "alg": "HS256", "kid": "1", "k": BASE64_URL_SAFE_NO_PAD.encode(SECRET)});
-    std::fs::write(key_file(dir), json!({"keys": [key]}).to_string()).context("write the key set")
+    std::fs::write(key_file(dir), key_set().to_string()).context("write the key set")
 }
 
 /// The options of `auth/validator` for the key set in `dir`.

@@ -28,7 +28,7 @@ async fn status(pool: &NodePool, node: usize, (path, secret): Access<'_>) -> Res
         .as_u16())
 }
 
-async fn assert_all_respond(pool: &NodePool, access: Access<'_>, expected: u16) -> Result<()> {
+pub async fn assert_all_respond(pool: &NodePool, access: Access<'_>, expected: u16) -> Result<()> {
     for node in 0..NODES {
         let found = status(pool, node, access).await?;
         ensure!(found == expected, "node {node}, {}: {found}", access.0);
@@ -60,13 +60,13 @@ fn cli_line(group: &ManagerGroup, line: &str) -> Result<String> {
 }
 
 /// Runs `api-keys create` or `rotate`, and returns the new key.
-fn new_key(group: &ManagerGroup, arguments: &str) -> Result<String> {
+pub fn new_key(group: &ManagerGroup, arguments: &str) -> Result<String> {
     let output = cli_line(group, &format!("api-keys {arguments} --wait --output json"))?;
     let created: Value = serde_json::from_str(&output)?;
     Ok(created["key"].as_str().context("a key")?.to_owned())
 }
 
-async fn wait_for_output(fleet: &TestFleet, line: &str, expected: &str) -> Result<String> {
+pub async fn wait_for_output(fleet: &TestFleet, line: &str, expected: &str) -> Result<String> {
     until(&format!("`{line}` shows {expected}"), TIMEOUT, || async {
         let output = fleet.run(line, 0).await?;
         Ok(match output.contains(expected) {
@@ -75,6 +75,22 @@ async fn wait_for_output(fleet: &TestFleet, line: &str, expected: &str) -> Resul
         })
     })
     .await
+}
+
+/// Replaces the only manager's data with the backup's.
+pub async fn restore_backup(fleet: &mut TestFleet, backup: &std::path::Path) -> Result<()> {
+    fleet.group.kill(0).await?;
+    let manager = &fleet.group.managers[0];
+    std::fs::remove_dir_all(manager.data_dir())?;
+    let settings = manager.settings_path();
+    let restore = format!(
+        "snapshot restore {} --settings {}",
+        backup.display(),
+        settings.display()
+    );
+    fleet.run(&restore, 0).await?;
+    fleet.group.restart(0)?;
+    Ok(())
 }
 
 /// The fleet's `/users/1` needs a key with the role `gold`, and its `/admin` a token.
@@ -187,17 +203,7 @@ async fn a_restore_revives_neither_a_key_nor_a_token_and_an_incident_says_so() -
     fleet.run("api-keys revoke leaked --wait", 0).await?;
     fleet.run("revocations add jti 7 --wait", 0).await?;
 
-    fleet.group.kill(0).await?;
-    let manager = &fleet.group.managers[0];
-    std::fs::remove_dir_all(manager.data_dir())?;
-    let settings = manager.settings_path();
-    let restore = format!(
-        "snapshot restore {} --settings {}",
-        backup.display(),
-        settings.display()
-    );
-    fleet.run(&restore, 0).await?;
-    fleet.group.restart(0)?;
+    restore_backup(&mut fleet, &backup).await?;
     wait_for_output(&fleet, "incidents --output json", "revived 2 API keys").await?;
     let keys = fleet.get("/v1/fleets/default/api-keys?all=true").await?;
     let statuses = [0, 1].map(|it| &keys["api_keys"][it]["status"]);

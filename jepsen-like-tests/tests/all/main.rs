@@ -25,6 +25,7 @@ mod backup;
 mod bad_input;
 mod budget;
 mod busy;
+mod catalog;
 mod cli_follow;
 mod cli_output;
 mod clones;

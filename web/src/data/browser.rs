@@ -215,3 +215,10 @@ pub fn focus_and_select(selector: &str) {
         input.select();
     }
 }
+
+pub fn scroll_to_top(selector: &str) {
+    let document = web_sys::window().and_then(|window| window.document());
+    if let Some(element) = document.and_then(|document| document.query_selector(selector).ok()?) {
+        element.set_scroll_top(0);
+    }
+}

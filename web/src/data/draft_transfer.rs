@@ -126,6 +126,7 @@ fn offer(store: AppStore, origin: String, drafts: Vec<MovedDraft>) {
         return store.show_toast(accept(store, &origin, &drafts), false);
     }
     store.prompt_options.set(Vec::new());
+    store.prompt_fleet.set(None);
     store.prompt.set(Some(ConfirmPrompt {
         title: "Continue with the draft from the other tab?".to_owned(),
         consequences: vec![(

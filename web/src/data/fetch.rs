@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
+use super::store::LoginState;
+use crate::pure::scope::{self, PresetRange};
 use krakend_api::{
-    EventList, FleetList, GroupStatus, License, ManagerList, NodeList, Statistics, VersionList,
+    EventList, Fleet, FleetList, GroupStatus, License, ManagerList, NodeList, Permission,
+    Statistics, VersionList,
 };
 use serde::de::DeserializeOwned;
 
@@ -104,6 +107,10 @@ impl AppStore {
     pub(super) fn fetch_fleets(self) {
         let path = "/v1/fleets?consistency=stale".to_owned();
         self.fetch(self.fleet, path, move |list: FleetList| {
+            if self.is_first_visit.get_untracked() {
+                self.is_first_visit.set(false);
+                self.open_own_scope(&list.fleets);
+            }
             let name = self.fleet_name.get_untracked();
             let selected = list.fleets.iter().find(|f| f.name == name).cloned();
             if self.fleets.with_untracked(|old| *old != list.fleets) {
@@ -111,6 +118,28 @@ impl AppStore {
             }
             self.fleet.set(RemoteData::loaded(selected));
         });
+    }
+
+    /// Opens a fleet that has nodes, a member's own team, and the range that was chosen last.
+    fn open_own_scope(self, fleets: &[Fleet]) {
+        let selected = self.fleet_name.get_untracked();
+        let other_fleet = scope::better_first_fleet(fleets, &selected);
+        let mut params = Vec::from_iter(other_fleet.map(|name| ("fleet", name)));
+        let login = self.login.get_untracked();
+        let location = self.location.get_untracked();
+        if let LoginState::SignedIn(session) = &login
+            && location.get("team").is_none()
+            && let Some(team) =
+                session.only_team(Permission::Publish, other_fleet.unwrap_or(&selected))
+        {
+            params.push(("team", team));
+        }
+        if browser::storage_get("range_s").is_some()
+            && let Some(range) = PresetRange::of_seconds(self.range_s.get_untracked())
+        {
+            params.push(("range", range.name));
+        }
+        super::navigation::update_query(self, &params);
     }
 
     pub(super) fn fetch_status(self) {
@@ -145,6 +174,7 @@ impl AppStore {
         if is_new_group
             && self.statistics.with_untracked(|s| s.value.is_none())
             && browser::storage_get("range_s").is_none()
+            && self.location.read_untracked().get("range").is_none()
         {
             self.range_s.set(600);
         }

@@ -7,6 +7,7 @@ use web_sys::{Element, MouseEvent};
 use super::browser;
 use super::store::AppStore;
 use crate::pure::route::{self, PageLocation};
+use crate::pure::scope::{self, PresetRange};
 use leptos::prelude::*;
 
 /// Adds the selected fleet to the URL's query if there are several fleets.
@@ -16,9 +17,12 @@ fn with_fleet_param(store: AppStore, url: &str) -> String {
     route::with_fleet(url, &fleet.unwrap_or_default())
 }
 
-/// Navigates to a dashboard URL and adds a history entry.
+/// Navigates to a dashboard URL and adds a history entry. The fleet, the team and the time range stay.
 pub fn navigate(store: AppStore, url: &str) {
-    let url = &with_fleet_param(store, url);
+    let url = store
+        .location
+        .with_untracked(|current| scope::carry_over(current, url));
+    let url = &with_fleet_param(store, &url);
     if browser::current_url() != *url
         && let Some(history) = web_sys::window().and_then(|w| w.history().ok())
     {
@@ -48,6 +52,13 @@ pub fn update_query(store: AppStore, params: &[(&str, &str)]) {
     replace(store, &route::with_params(&path(), &query, params));
 }
 
+/// Shows the page of a list that begins at `cursor`, from its top.
+pub fn turn_page(store: AppStore, cursor: &str) {
+    update_query(store, &[("after", cursor)]);
+    browser::focus("#sheet input[type=search]");
+    browser::scroll_to_top("#sheet");
+}
+
 /// Navigates to the corresponding page of another fleet.
 pub fn choose_fleet(store: AppStore, name: &str) {
     let to_url = |location: &PageLocation| location.url_for_fleet(&path(), name);
@@ -73,6 +84,9 @@ fn apply_url(store: AppStore, url: &str, reset_focus: bool) {
     }
     if let Some(fleet) = location.get("fleet") {
         store.select_fleet(fleet.to_owned());
+    }
+    if let Some(range) = PresetRange::of_location(&location) {
+        store.apply_range(range.seconds);
     }
     if store.location.with_untracked(|old| *old != location) {
         store.location.set(location);

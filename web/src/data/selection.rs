@@ -5,24 +5,17 @@ use leptos::prelude::*;
 
 use super::browser;
 use super::store::{AppStore, LoginState, NewestVersion, RemoteData, ToastMessage};
+use crate::pure::catalog::TimeContext;
 use crate::pure::config_status::FleetConfigStatus;
+use crate::pure::route::NavSection;
+use crate::pure::scope::{PRESET_RANGES, PresetRange};
 use crate::pure::series::LiveMetrics;
 use crate::pure::{chart::ChartAnnotation, requirement::Requirement};
 use crate::pure::{event, route};
 
-/// The selectable time ranges of the charts, in seconds, with their labels.
-pub const TIME_RANGES: [(u32, &str); 6] = [
-    (600, "10 min"),
-    (3_600, "1 h"),
-    (21_600, "6 h"),
-    (86_400, "24 h"),
-    (604_800, "7 d"),
-    (2_592_000, "30 d"),
-];
-
 /// Returns the `step` query parameter for a range. It is empty unless the managers' default step would be too coarse.
 pub fn step_param(range_s: u32) -> &'static str {
-    if range_s <= TIME_RANGES[0].0 {
+    if range_s <= PRESET_RANGES[0].seconds {
         "10s"
     } else {
         ""
@@ -122,17 +115,40 @@ impl AppStore {
             .with(|e| annotate(e.value.as_deref().unwrap_or_default()))
     }
 
-    /// Selects the time range of all charts.
-    pub fn select_range(self, range_s: u32) {
-        browser::storage_set("range_s", &range_s.to_string());
-        self.range_s.set(range_s);
-        self.fetch_statistics();
-        // Preset ranges end at the current time, so remove any custom range from the URL.
-        if self
-            .location
-            .with_untracked(|location| location.get("from").is_some())
-        {
-            super::navigation::update_query(self, &[("from", ""), ("to", "")]);
+    /// Selects the time range of all charts, in place of any custom range.
+    pub fn select_range(self, range: PresetRange) {
+        browser::storage_set("range_s", &range.seconds.to_string());
+        super::navigation::update_query(self, &[("range", range.name), ("from", ""), ("to", "")]);
+    }
+
+    /// Follows the range in the URL.
+    pub(super) fn apply_range(self, range_s: u32) {
+        if self.range_s.get_untracked() != range_s {
+            self.range_s.set(range_s);
+            self.fetch_statistics();
+        }
+    }
+
+    /// A parameter of the URL, or an empty string.
+    #[must_use]
+    pub fn query_param(&self, key: &str) -> String {
+        self.location.read().get(key).unwrap_or_default().to_owned()
+    }
+
+    /// The selected fleet, if the current page belongs to one.
+    #[must_use]
+    pub fn page_fleet(&self) -> Option<String> {
+        let section = self.location.read_untracked().section();
+        section
+            .is_some_and(NavSection::is_for_fleet)
+            .then(|| self.fleet_name.get_untracked())
+    }
+
+    #[must_use]
+    pub fn time_context(&self) -> TimeContext {
+        TimeContext {
+            now_ms: self.now_ms(),
+            zone: self.zone(),
         }
     }
 
@@ -170,12 +186,15 @@ impl AppStore {
     pub fn step_range(self, longer: bool) {
         let current = self.range_s.get_untracked();
         let found = if longer {
-            TIME_RANGES.iter().find(|r| r.0 > current)
+            PRESET_RANGES.iter().find(|range| range.seconds > current)
         } else {
-            TIME_RANGES.iter().rev().find(|r| r.0 < current)
+            PRESET_RANGES
+                .iter()
+                .rev()
+                .find(|range| range.seconds < current)
         };
-        if let Some((range_s, _)) = found {
-            self.select_range(*range_s);
+        if let Some(range) = found {
+            self.select_range(*range);
         }
     }
 }

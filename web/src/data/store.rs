@@ -19,6 +19,7 @@ use crate::pure::event;
 use crate::pure::failover::PREFERENCE_KEYS;
 use crate::pure::rollout;
 use crate::pure::route::PageLocation;
+use crate::pure::scope::PresetRange;
 use crate::pure::series::LiveMetrics;
 
 /// The number of recent events that are retained for the event list and the charts.
@@ -49,6 +50,10 @@ pub struct AppStore {
     /// The time of the next periodic refresh, on the manager's clock.
     pub next_refresh_ms: RwSignal<i64>,
     pub prompt: RwSignal<Option<ConfirmPrompt>>,
+    /// The fleet that the confirmation dialog names.
+    pub prompt_fleet: RwSignal<Option<String>>,
+    /// Whether the page was opened without a fleet, and has not chosen one yet.
+    pub(super) is_first_visit: RwSignal<bool>,
     /// The confirmation dialog's check boxes as (value, label) pairs, and the values that are checked.
     pub prompt_options: RwSignal<Vec<(String, String)>>,
     pub checked_options: RwSignal<Vec<String>>,
@@ -88,7 +93,11 @@ impl AppStore {
         let location = PageLocation::parse(&browser::current_url());
         let fleet = location.get("fleet").map(str::to_owned);
         let fleet = fleet.or_else(|| browser::storage_get("fleet"));
-        let range = browser::storage_get("range_s").and_then(|r| r.parse().ok());
+        let stored_range = browser::storage_get("range_s").and_then(|text| text.parse().ok());
+        let range = PresetRange::of_location(&location)
+            .map(|range| range.seconds)
+            .or(stored_range);
+        let is_first_visit = location.get("fleet").is_none();
         Self {
             login: RwSignal::new(LoginState::Unknown),
             connection: RwSignal::new(EventStreamState::Connecting),
@@ -102,6 +111,8 @@ impl AppStore {
             next_refresh_ms: RwSignal::default(),
             refresh_count: RwSignal::new(0),
             prompt: RwSignal::new(None),
+            prompt_fleet: RwSignal::new(None),
+            is_first_visit: RwSignal::new(is_first_visit),
             prompt_options: RwSignal::default(),
             checked_options: RwSignal::default(),
             toast: RwSignal::new(None),
@@ -184,6 +195,8 @@ impl AppStore {
                 browser::storage_clear_except(&PREFERENCE_KEYS);
                 self.unsaved_drafts.set(Vec::new());
                 self.on_signed_out();
+                self.is_first_visit.set(true);
+                super::navigation::update_query(self, &[("team", "")]);
             } else {
                 stream::open(self);
             }

@@ -4,6 +4,7 @@ pub mod access;
 pub mod changes;
 pub mod configuration;
 pub mod confirm_login;
+pub mod endpoints;
 pub mod events;
 pub mod fleets;
 pub mod incidents;

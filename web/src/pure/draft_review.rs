@@ -75,7 +75,18 @@ pub fn consequence_lines(diff: &ConfigurationDiff) -> Vec<(String, String)> {
     });
     let certificates = (diff.certificate_warnings.iter())
         .map(|it| ("Invalid certificate:".to_owned(), format!("{it}.")));
-    certificates.chain(consequences).chain(changed).collect()
+    let callers = diff.changes.iter().filter_map(|change| {
+        let callers = change.callers.as_ref()?.describe(usize::MAX)?;
+        Some((
+            "Still in use:".to_owned(),
+            format!("the removed {} was {callers}.", change.subject),
+        ))
+    });
+    certificates
+        .chain(consequences)
+        .chain(callers)
+        .chain(changed)
+        .collect()
 }
 
 /// The values for `expect` that an author can tick, each with its label. A loss may need one even without a staged rollout.

@@ -12,8 +12,12 @@ pub enum PageRoute {
     Traffic,
     /// The versions page, with the selected version number. `None` selects the newest.
     Versions(Option<u64>),
+    /// The list of the endpoints that serve.
+    Catalog,
+    /// The page of the endpoint in the query's `method` and `endpoint`.
+    Endpoint,
     /// The draft as a list of endpoints and a form.
-    Endpoints,
+    EndpointForm,
     /// The draft as text.
     Editor,
     Drift,
@@ -28,6 +32,8 @@ pub enum PageRoute {
     Objectives,
     Silences,
     ApiKeys,
+    /// The page of the API key with this name.
+    ApiKey(String),
     Revocations,
     RateLimits,
     Notifications,
@@ -49,6 +55,7 @@ pub enum PageRoute {
 pub enum NavSection {
     Overview,
     Nodes,
+    Endpoints,
     Traffic,
     Configuration,
     Incidents,
@@ -63,9 +70,10 @@ pub enum NavSection {
 
 impl NavSection {
     /// All sections, in sidebar order.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::Overview,
         Self::Nodes,
+        Self::Endpoints,
         Self::Traffic,
         Self::Configuration,
         Self::Incidents,
@@ -78,12 +86,28 @@ impl NavSection {
         Self::Tokens,
     ];
 
+    /// Whether its pages show the selected fleet, as opposed to the control plane.
+    #[must_use]
+    pub fn is_for_fleet(self) -> bool {
+        matches!(
+            self,
+            Self::Overview
+                | Self::Nodes
+                | Self::Endpoints
+                | Self::Traffic
+                | Self::Configuration
+                | Self::Incidents
+                | Self::Access
+        )
+    }
+
     /// Returns the path of the section's main page.
     #[must_use]
     pub fn path(self) -> &'static str {
         match self {
             Self::Overview => "/",
             Self::Nodes => "/nodes",
+            Self::Endpoints => "/endpoints",
             Self::Traffic => "/traffic",
             Self::Configuration => "/configuration",
             Self::Fleets => "/fleets",
@@ -103,6 +127,7 @@ impl NavSection {
         match self {
             Self::Overview => "Overview",
             Self::Nodes => "Nodes",
+            Self::Endpoints => "Endpoints",
             Self::Traffic => "Traffic",
             Self::Configuration => "Configuration",
             Self::Fleets => "Fleets",
@@ -122,6 +147,7 @@ impl NavSection {
         match self {
             Self::Overview => 'o',
             Self::Nodes => 'n',
+            Self::Endpoints => 'p',
             Self::Traffic => 't',
             Self::Configuration => 'c',
             Self::Fleets => 's',
@@ -174,9 +200,10 @@ impl PageLocation {
         Some(match self.page {
             PageRoute::Overview => NavSection::Overview,
             PageRoute::Nodes | PageRoute::Node(_) => NavSection::Nodes,
+            PageRoute::Catalog | PageRoute::Endpoint => NavSection::Endpoints,
             PageRoute::Traffic => NavSection::Traffic,
             PageRoute::Versions(_)
-            | PageRoute::Endpoints
+            | PageRoute::EndpointForm
             | PageRoute::Editor
             | PageRoute::Drift
             | PageRoute::Changes
@@ -187,9 +214,10 @@ impl PageLocation {
             | PageRoute::Requests
             | PageRoute::Objectives
             | PageRoute::Silences => NavSection::Incidents,
-            PageRoute::ApiKeys | PageRoute::Revocations | PageRoute::RateLimits => {
-                NavSection::Access
-            }
+            PageRoute::ApiKeys
+            | PageRoute::ApiKey(_)
+            | PageRoute::Revocations
+            | PageRoute::RateLimits => NavSection::Access,
             PageRoute::Notifications => NavSection::Notifications,
             PageRoute::Fleets | PageRoute::Promotion => NavSection::Fleets,
             PageRoute::Managers => NavSection::Managers,
@@ -215,7 +243,7 @@ impl PageLocation {
         with_params(
             path,
             query,
-            &[("fleet", fleet), ("node", ""), ("team", ""), ("after", "")],
+            &[("fleet", fleet), ("node", ""), ("after", "")],
         )
     }
 }
@@ -226,9 +254,11 @@ fn parse_path(path: &str) -> PageRoute {
         [] => PageRoute::Overview,
         ["nodes"] => PageRoute::Nodes,
         ["nodes", id] => PageRoute::Node(decode(id.strip_prefix("krakend_").unwrap_or(id))),
+        ["endpoints"] => PageRoute::Catalog,
+        ["endpoints", "details"] => PageRoute::Endpoint,
         ["traffic"] => PageRoute::Traffic,
         ["configuration"] => PageRoute::Versions(None),
-        ["configuration", "endpoints"] => PageRoute::Endpoints,
+        ["configuration", "endpoints"] => PageRoute::EndpointForm,
         ["configuration", "editor"] => PageRoute::Editor,
         ["configuration", "drift"] => PageRoute::Drift,
         ["configuration", "changes"] => PageRoute::Changes,
@@ -249,6 +279,7 @@ fn parse_path(path: &str) -> PageRoute {
         ["silences"] => PageRoute::Silences,
         ["timeline"] => PageRoute::Timeline,
         ["access"] => PageRoute::ApiKeys,
+        ["access", "keys", name] => PageRoute::ApiKey(decode(name)),
         ["access", "revocations"] => PageRoute::Revocations,
         ["access", "limits"] => PageRoute::RateLimits,
         ["notifications"] => PageRoute::Notifications,

@@ -65,10 +65,7 @@ pub fn search(sources: &SearchSources<'_>, text: &str) -> Vec<SearchResult> {
     let (mut endpoints, mut backends) = (Vec::new(), Vec::new());
     for endpoint in sources.endpoints {
         let route = format!("{} {}", endpoint.method, endpoint.path);
-        let url = build_url(
-            "/traffic",
-            &[("endpoint", &endpoint.path), ("method", &endpoint.method)],
-        );
+        let url = super::catalog::endpoint_url(&endpoint.method, &endpoint.path);
         let host = needle.split("://").last().unwrap_or_default();
         let mut addresses = endpoint.backend_addresses();
         if is_match(&route) {
@@ -77,8 +74,8 @@ pub fn search(sources: &SearchSources<'_>, text: &str) -> Vec<SearchResult> {
             backends.push((format!("{address}, for {route}"), url));
         }
     }
-    add("Endpoint", list_url("/configuration/endpoints"), endpoints);
-    add("Backend", list_url("/configuration/endpoints"), backends);
+    add("Endpoint", list_url("/endpoints") + "&team=", endpoints);
+    add("Backend", list_url("/endpoints") + "&team=", backends);
     let versions = sources.versions.iter().filter(|it| is_match(&it.message));
     let versions = versions.map(|it| {
         (

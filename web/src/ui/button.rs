@@ -44,7 +44,7 @@ pub fn DownloadLink(
     store: AppStore,
     label: &'static str,
     #[prop(into)] needs: Requirement,
-    href: &'static str,
+    #[prop(into)] href: Signal<String>,
     testid: &'static str,
 ) -> impl IntoView {
     let reason = Memo::new(move |_| store.write_blocked_reason(&needs));
@@ -86,6 +86,13 @@ pub fn confirm_with_options(
     options: Vec<(String, String)>,
 ) {
     store.prompt_options.set(options);
+    store.prompt_fleet.set(store.page_fleet());
     store.checked_options.set(Vec::new());
     store.prompt.set(Some(prompt));
+}
+
+/// Like [`confirm`], for an action that concerns another fleet than the page's, or none.
+pub fn confirm_in_fleet(store: AppStore, prompt: ConfirmPrompt, fleet: Option<&str>) {
+    confirm(store, prompt);
+    store.prompt_fleet.set(fleet.map(Into::into));
 }

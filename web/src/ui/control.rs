@@ -1,19 +1,19 @@
 //! Input controls: the time range picker, segmented control, drop-down, search field and fleet selection.
 
 use super::icon::{IconName, IconView};
-use crate::data::selection::TIME_RANGES;
 use crate::data::store::AppStore;
+use crate::pure::scope::PRESET_RANGES;
 use leptos::prelude::*;
 
 /// Selects the time range of all charts.
 #[component]
 pub fn TimeRangePicker(store: AppStore) -> impl IntoView {
-    let buttons = TIME_RANGES
+    let buttons = PRESET_RANGES
         .into_iter()
-        .map(|(range, label)| {
+        .map(|range| {
             view! {
-                <button type="button" aria-pressed=move || (store.range_s.get() == range && store.location.with(|p| p.get("from").is_none())).to_string() on:click=move |_| store.select_range(range)>
-                    {label}
+                <button type="button" aria-pressed=move || (store.range_s.get() == range.seconds && store.location.with(|p| p.get("from").is_none())).to_string() on:click=move |_| store.select_range(range)>
+                    {range.label}
                 </button>
             }
         })

@@ -14,6 +14,9 @@ pub fn ModalDialog(
     open: RwSignal<bool>,
     #[prop(into)] title: Signal<String>,
     #[prop(optional)] wide: bool,
+    /// Set if it changes nothing in the page's fleet, which it otherwise names.
+    #[prop(optional)]
+    omits_fleet: bool,
     /// While true, Esc does not close the dialog, because its content cannot be shown again.
     #[prop(optional, into)]
     ignores_escape: Signal<bool>,
@@ -30,12 +33,18 @@ pub fn ModalDialog(
             dialog.close();
         }
     });
+    let store = use_context::<AppStore>().filter(|_| !omits_fleet);
+    let fleet = move || fleet_line(store?.page_fleet());
     view! {
         <dialog class="dialog" class:wide=wide node_ref=node aria-label=title on:close=move |_| open.set(false)
             on:cancel=move |event: web_sys::Event| if ignores_escape.get_untracked() { event.prevent_default() }>
-            {move || open.get().then(|| view! { <div class="dialog-body"><h2 tabindex="-1">{title}</h2> {children()}</div> })}
+            {move || open.get().then(|| view! { <div class="dialog-body"><h2 tabindex="-1">{title}</h2> {fleet()} {children()}</div> })}
         </dialog>
     }
+}
+
+fn fleet_line(fleet: Option<String>) -> Option<AnyView> {
+    Some(view! { <p class="dialog-fleet" data-testid="dialog-fleet">"Fleet " <strong>{fleet?}</strong></p> }.into_any())
 }
 
 /// The browser scrolls to the focused control, which is at the end. A long dialog starts at its heading instead, because the
@@ -138,6 +147,7 @@ fn ConfirmForm(store: AppStore, prompt: ConfirmPrompt, open: RwSignal<bool>) -> 
         <div class="dialog-body with-mark">
             <MarkIcon mark=if prompt.dangerous { StatusMark::Unreachable } else { StatusMark::Leader } />
             <h2 tabindex="-1">{prompt.title}</h2>
+            {move || fleet_line(store.prompt_fleet.get())}
             {lines}
             {choices}
             {required_input.map(|name| view! {

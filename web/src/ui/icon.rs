@@ -6,7 +6,7 @@ use leptos::prelude::*;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IconName {
     Overview,
-    Person,
+    Route,
     Theme,
     SignOut,
     More,
@@ -49,8 +49,8 @@ pub fn IconView(icon: IconName) -> impl IntoView {
             "M8 2.2l6 3.2-6 3.2-6-3.2zM2 8.2l6 3.2 6-3.2M2 11l6 3.2 6-3.2",
             "",
         ),
-        IconName::Person => (
-            "M10.6 5.2a2.6 2.6 0 1 1-5.2 0 2.6 2.6 0 0 1 5.2 0zM2.8 13.4c.4-2.6 2.6-3.8 5.2-3.8s4.8 1.2 5.2 3.8",
+        IconName::Route => (
+            "M1.8 8h4.4l3-4.4h5M6.2 8l3 4.4h5M12.2 1.8l2 1.8-2 1.8M12.2 10.6l2 1.8-2 1.8",
             "",
         ),
         IconName::Theme => (

@@ -56,7 +56,7 @@ fn perform(store: AppStore, action: ShortcutAction, event: &KeyboardEvent) {
 }
 
 /// Moves the focus among the rows of the page; Enter then follows the row's own link.
-fn move_row_focus(delta: i32) {
+pub fn move_row_focus(delta: i32) {
     let Some(document) = web_sys::window().and_then(|w| w.document()) else {
         return;
     };
@@ -93,7 +93,7 @@ pub fn ShortcutsDialog(store: AppStore) -> impl IntoView {
             .collect_view()
     };
     view! {
-        <ModalDialog open=store.help_open title="Keyboard shortcuts">
+        <ModalDialog open=store.help_open title="Keyboard shortcuts" omits_fleet=true>
             <ul class="keys">
                 {pages()}
                 <li><span><kbd>"/"</kbd></span> <span>"Search or filter"</span></li>

@@ -1,6 +1,6 @@
 //! The layout around every page: sidebar, header and main area.
 
-use super::button::confirm;
+use super::button::confirm_in_fleet;
 use super::chart::HatchPattern;
 use super::dialog::ConfirmDialog;
 use super::icon::{IconName, IconView, Logo};
@@ -17,6 +17,13 @@ use crate::pure::{format, incident, nodes};
 use krakend_api::{LicenseState, Manager, ManagerRole, NodeState, ScopedGrant};
 use leptos::prelude::*;
 use std::sync::Arc;
+
+const PHONE_TABS: [NavSection; 4] = [
+    NavSection::Overview,
+    NavSection::Nodes,
+    NavSection::Traffic,
+    NavSection::Configuration,
+];
 
 /// Wraps a page in the sidebar, the status line and the global dialogs.
 #[component]
@@ -46,9 +53,12 @@ pub fn PageHeader(
     #[prop(optional)]
     middle: Option<AnyView>,
     #[prop(optional)] actions: Option<AnyView>,
+    /// Whether the title is a user's text of any length.
+    #[prop(optional)]
+    wraps: bool,
 ) -> impl IntoView {
     view! {
-        <header class="head">
+        <header class="head" class:wraps=wraps>
             <h1 data-testid="page-title">{title}</h1>
             {context.map(|context| view! { <span class="head-context">{context}</span> })}
             {middle}
@@ -84,26 +94,21 @@ pub fn HeaderTabs(
 
 #[component]
 fn Sidebar(store: AppStore) -> impl IntoView {
-    let item = move |section: NavSection| view! { <NavItem store section /> };
-    let fleet = NavSection::ALL[..6]
-        .iter()
-        .copied()
-        .map(item)
-        .collect_view();
-    let control_plane = NavSection::ALL[6..]
-        .iter()
-        .copied()
-        .map(item)
-        .collect_view();
+    let items = move |is_for_fleet: bool| {
+        let sections = NavSection::ALL.into_iter();
+        let own = sections.filter(move |section| section.is_for_fleet() == is_for_fleet);
+        own.map(|section| view! { <NavItem store section /> })
+            .collect_view()
+    };
     view! {
         <aside class="side">
             <Brand />
             <FleetSwitch store />
             <nav aria-label="Pages">
                 <h2 class="nav-group">"Fleet"</h2>
-                {fleet}
+                {items(true)}
                 <h2 class="nav-group">"Control plane"</h2>
-                {control_plane}
+                {items(false)}
             </nav>
             <div class="person">{user_info(store)} <UserButtons store /></div>
         </aside>
@@ -153,6 +158,7 @@ fn icon_of(section: NavSection) -> IconName {
     match section {
         NavSection::Overview => IconName::Overview,
         NavSection::Nodes => IconName::Nodes,
+        NavSection::Endpoints => IconName::Route,
         NavSection::Traffic => IconName::Traffic,
         NavSection::Configuration => IconName::Braces,
         NavSection::Fleets => IconName::Layers,
@@ -278,10 +284,11 @@ fn user_info(store: AppStore) -> impl IntoView {
             let grants =
                 ScopedGrant::beyond_one_role(&session.grants).map(|grants| grants.join("; "));
             Some(view! {
-                <IconView icon=IconName::Person />
-                <strong title=session.name.clone()>{session.name.clone()}</strong>
-                // The initial token is named after its role, so do not show the same word twice.
-                <span title=grants>{(role != session.name).then_some(role)}</span>
+                <p class="person-name">
+                    <strong data-testid="user-name">{session.name.clone()}</strong>
+                    // The initial token is named after its role, so do not show the same word twice.
+                    <span title=grants>{(role != session.name).then_some(role)}</span>
+                </p>
             })
         }
         _ => None,
@@ -294,7 +301,7 @@ fn UserButtons(store: AppStore) -> impl IntoView {
     let sign_out = move |_| {
         match store.drafts().first() {
         None => store.sign_out(),
-        Some(_) => confirm(
+        Some(_) => confirm_in_fleet(
             store,
             ConfirmPrompt {
                 title: "Sign out and discard your draft?".to_owned(),
@@ -311,6 +318,7 @@ fn UserButtons(store: AppStore) -> impl IntoView {
                     Box::pin(async { Ok("Signing out.".to_owned()) })
                 }),
             },
+            None,
         ),
     }
     };
@@ -381,14 +389,14 @@ fn MobileTabBar(store: AppStore) -> impl IntoView {
     let more = move |section: NavSection| view! { <NavItem store section /> };
     view! {
         <nav class="tabs" aria-label="Pages">
-            {NavSection::ALL[..4].iter().copied().map(tab).collect_view()}
+            {PHONE_TABS.into_iter().map(tab).collect_view()}
             <button type="button" class="tab" aria-expanded=move || open.get().to_string() on:click=move |_| open.update(|o| *o = !*o)>
                 <span class="tab-icon"><IconView icon=IconName::More /> {move || incident_mark.get().map(|mark| view! { <MarkIcon mark /> })}</span>
                 "More"
             </button>
             {move || open.get().then(|| view! {
                 <div class="more">
-                    {NavSection::ALL[4..].iter().copied().map(more).collect_view()}
+                    {NavSection::ALL.into_iter().filter(|section| !PHONE_TABS.contains(section)).map(more).collect_view()}
                     <div class="person">{user_info(store)} <UserButtons store /></div>
                 </div>
             })}

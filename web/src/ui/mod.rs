@@ -15,6 +15,7 @@ pub mod icon;
 pub mod interaction;
 pub mod keyboard;
 pub mod layout;
+pub mod link_table;
 pub mod mark;
 pub mod status_line;
 pub mod toast;

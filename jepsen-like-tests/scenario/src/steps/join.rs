@@ -63,6 +63,11 @@ pub async fn start_nodes(cluster: &mut ScenarioCluster) -> Result<()> {
         node.start()?;
         cluster.nodes.push(node);
     }
+    wait_until_active(cluster).await
+}
+
+/// Waits until all started nodes are active, and records their ids.
+pub(crate) async fn wait_until_active(cluster: &mut ScenarioCluster) -> Result<()> {
     let api = &cluster.api;
     let expected = cluster.nodes.len();
     let listed = until("every node is active", STEP_TIMEOUT, || async {

@@ -13,12 +13,13 @@ use crate::common;
 use crate::group::{ManagerGroup, TIMEOUT};
 
 /// The file name suffix, width and height of each screenshot size.
-pub const VIEWPORTS: [(&str, u32, u32); 2] = [("", 1440, 900), ("-phone", 390, 844)];
+pub const VIEWPORTS: [(&str, u32, u32); 2] = [("", 1280, 800), ("-phone", 390, 844)];
 
-pub struct DashboardPage<'a> {
+/// `G` is the installation that serves it.
+pub struct DashboardPage<'a, G = ManagerGroup> {
     pub browser: &'a Browser,
     pub base_url: String,
-    pub group: &'a ManagerGroup,
+    pub group: &'a G,
     /// The source code of axe-core, if it is installed.
     pub axe: Option<String>,
     /// Accessibility and layout violations so far. They are collected so that one run reports all of them.
@@ -54,17 +55,34 @@ const OVERFLOW_SCRIPT: &str = "const sheet = document.querySelector('#sheet'); i
 
 impl<'a> DashboardPage<'a> {
     pub fn new(browser: &'a Browser, group: &'a ManagerGroup, index: usize) -> Self {
+        Self::at(
+            browser,
+            group,
+            format!("{}://{}", group.scheme, group.http(index)),
+        )
+    }
+
+    pub async fn api(&self, path: &str) -> Result<Value> {
+        self.group.get(0, path).await
+    }
+
+    /// Opens the nodes page and signs in with the admin token.
+    pub async fn sign_in(&self) -> Result<()> {
+        self.sign_in_with(&self.group.token).await
+    }
+}
+
+impl<'a, G> DashboardPage<'a, G> {
+    pub fn at(browser: &'a Browser, group: &'a G, base_url: String) -> Self {
         Self {
             browser,
-            base_url: format!("{}://{}", group.scheme, group.http(index)),
+            base_url,
             group,
             axe: None,
             violations: Mutex::default(),
         }
     }
-}
 
-impl DashboardPage<'_> {
     pub async fn open(&self, path: &str, title: &str) -> Result<()> {
         self.browser
             .open(&format!("{}{path}", self.base_url))
@@ -180,15 +198,6 @@ impl DashboardPage<'_> {
         self.browser.run_script(&script).await.map(drop)
     }
 
-    pub async fn api(&self, path: &str) -> Result<Value> {
-        self.group.get(0, path).await
-    }
-
-    /// Opens the nodes page and signs in with the admin token.
-    pub async fn sign_in(&self) -> Result<()> {
-        self.sign_in_with(&self.group.token).await
-    }
-
     /// Opens the nodes page and signs in with `token`. The browser must be signed out.
     pub async fn sign_in_with(&self, token: &str) -> Result<()> {
         self.browser.emulate_screen(1440, 900, "light").await?;
@@ -268,7 +277,7 @@ impl DashboardPage<'_> {
             .map(drop)
     }
 
-    /// Runs axe-core on the current page and records its serious and critical violations.
+    /// Runs axe-core on the current page and records its violations.
     async fn audit_accessibility(&self, name: &str) -> Result<()> {
         let Some(axe) = &self.axe else { return Ok(()) };
         if self.browser.run_script("return typeof axe").await? != "object" {
@@ -281,7 +290,6 @@ impl DashboardPage<'_> {
             .browser
             .run_script(
                 "return axe.run(document, {resultTypes: ['violations']}).then(r => r.violations
-                    .filter(v => v.impact === 'serious' || v.impact === 'critical')
                     .map(v => v.id + ': ' + v.help + ' at ' + v.nodes.slice(0, 4).map(n => n.target.join(' ') + ' ' + n.html.slice(0, 160) + ' (' + n.failureSummary.replace(/\\s+/g, ' ').slice(0, 260) + ')').join('; ')))",
             )
             .await
@@ -295,7 +303,7 @@ impl DashboardPage<'_> {
         Ok(())
     }
 
-    /// Fails if any audited page overflowed or had a serious or critical axe-core violation.
+    /// Fails if any audited page overflowed or had an axe-core violation.
     pub fn assert_accessible(&self) -> Result<()> {
         let violations = self.violations.lock();
         ensure!(

@@ -24,7 +24,7 @@ const OWN_VERBS: &str = "abort acknowledge adopt approve cancel check collect co
     create-join diff drain enforce export freeze gateway import isolate-all list-join log migrate \
     pause policy probe promote publish raise reject reset restart resume retry rollback rotate \
     sign-out silence sources test transfer-leadership try unacknowledge undrain unenforce unfreeze \
-    update     unsilence update usage use variables verify wait watch";
+    unsilence update usage use variables verify wait watch";
 
 /// Names that a new filter might get by mistake, beyond the aliases of `FILTERS`.
 const FILTER_SYNONYMS: &[&str] = &[

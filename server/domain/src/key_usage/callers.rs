@@ -66,19 +66,12 @@ impl CallerTable {
         key_name: Option<&str>,
         counts: UsageCounts,
     ) {
-        if self.endpoints.len() >= MAX_WINDOW_SERIES && !self.endpoints.contains_key(&endpoint) {
-            return self.add_unattributed(counts.requests);
+        let mut callers = EndpointCallers::default();
+        match key_name {
+            Some(name) => callers.keys = [(name.into(), counts)].into(),
+            None => callers.unnamed = counts.requests,
         }
-        let callers = self.endpoints.entry(endpoint).or_default();
-        let Some(name) = key_name else {
-            callers.unnamed = callers.unnamed.saturating_add(counts.requests);
-            return;
-        };
-        if let Some(stored) = callers.keys.get_mut(name) {
-            return stored.add(counts);
-        }
-        callers.keys.insert(name.into(), counts);
-        self.pair_count += 1;
+        self.add_callers(endpoint, &callers);
         // Trimming visits every pair, so it waits for an excess that is worth it.
         if self.pair_count >= 2 * MAX_CALLER_PAIRS {
             self.trim();
@@ -88,16 +81,26 @@ impl CallerTable {
     pub(super) fn merge(&mut self, other: &Self) {
         self.add_unattributed(other.unattributed);
         for (endpoint, callers) in &other.endpoints {
-            let unnamed = UsageCounts {
-                requests: callers.unnamed,
-                ..UsageCounts::default()
-            };
-            self.add(endpoint.clone(), None, unnamed);
-            for (name, counts) in &callers.keys {
-                self.add(endpoint.clone(), Some(name), *counts);
-            }
+            self.add_callers(endpoint.clone(), callers);
         }
         self.trim();
+    }
+
+    fn add_callers(&mut self, endpoint: CountedEndpoint, added: &EndpointCallers) {
+        if self.endpoints.len() >= MAX_WINDOW_SERIES && !self.endpoints.contains_key(&endpoint) {
+            self.add_unattributed(added.unnamed);
+            for counts in added.keys.values() {
+                self.add_unattributed(counts.requests);
+            }
+            return;
+        }
+        let callers = self.endpoints.entry(endpoint).or_default();
+        callers.unnamed = callers.unnamed.saturating_add(added.unnamed);
+        let count_before = callers.keys.len();
+        for (name, counts) in &added.keys {
+            callers.keys.entry(name.clone()).or_default().add(*counts);
+        }
+        self.pair_count += callers.keys.len() - count_before;
     }
 
     /// Drops the pairs beyond the limit. Their requests remain in their endpoint's total.

@@ -76,7 +76,7 @@ impl ApplyTransaction<'_> {
 
     /// Counting starts now if the level is new or the statistics were dropped. A start in the future
     /// remains from a clock that was reset.
-    fn settle_usage_start(&mut self) {
+    pub(super) fn settle_usage_start(&mut self) {
         for kind in UsageKind::ALL {
             let since = &mut self.state.key_usage.complete_since;
             if since.get(&kind).is_none_or(|since_ms| *since_ms > self.now) {

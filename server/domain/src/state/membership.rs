@@ -174,6 +174,9 @@ impl ApplyTransaction<'_> {
             self.keep_highest_rule();
             self.excuse_old_restore();
         }
+        if level >= crate::CATALOG_LEVEL {
+            self.settle_usage_start();
+        }
         Ok(CommandOutput::Done)
     }
 

@@ -100,7 +100,7 @@ async fn a_rejection_by_a_limit_of_the_service_or_of_the_endpoint_counts_once_fo
         let gateway = TestGateway::unconfigured();
         let document = json!({
             "version": 3, "host": [format!("http://{}", backend.address)], "extra_config": service,
-            "endpoints": [{"endpoint": "/a", "backend": [{"url_pattern": "/"}], "extra_config": endpoint}],
+            "endpoints": [{"endpoint": "/gold", "backend": [{"url_pattern": "/user"}], "extra_config": endpoint}],
         });
         gateway.apply_document(&document.to_string());
         gateway.set_key("acme", "k-1", "gold", u64::MAX);

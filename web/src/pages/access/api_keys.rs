@@ -1,22 +1,57 @@
 //! The page that lists a fleet's API keys with their usage.
 
 use super::key_dialogs::{KeyDialog, KeyTask};
-use super::{list_footer, list_url, recovered_tag, relative_time, tabs, toolbar};
+use super::{
+    export_link, list_footer, list_url, period_control, period_days, recovered_tag, relative_time,
+    tabs, toolbar,
+};
+use crate::data::api::RequestError;
 use crate::data::store::{AppStore, ConfirmPrompt};
 use crate::data::{api, resource};
-use crate::pure::{access, format, route};
+use crate::pure::link_table::{Column, TextCell};
+use crate::pure::{access, catalog, route};
 use crate::ui::button::{ActionButton, confirm};
 use crate::ui::cell;
 use crate::ui::layout::PageHeader;
+use crate::ui::link_table::{heading, text_cell};
 use gloo_net::http::Method;
-use krakend_api::{ApiKey, ApiKeyList, ApiKeyStatus, Permission};
+use krakend_api::{ApiKey, ApiKeyList, ApiKeyStatus, Permission, UsageCounts};
 use leptos::prelude::*;
 
 const EMPTY_TEXT: &str = "No API keys. A key that you create here works within a second on the endpoints that have auth/api-keys, beside the keys in the configuration.";
 
 #[component]
 pub fn ApiKeysPage(store: AppStore) -> impl IntoView {
-    let list = resource::polled::<ApiKeyList>(store, move || list_url(store, "api-keys"));
+    // Below feature level 14 the list has only the counts of each key's whole life.
+    let has_usage = RwSignal::new(true);
+    let list = resource::polled::<ApiKeyList>(store, move || {
+        let url = list_url(store, "api-keys");
+        if !has_usage.get() {
+            return url;
+        }
+        let order = store.query_param("order");
+        let order = if order.is_empty() || order == "name" {
+            String::new()
+        } else {
+            format!("&order={}", route::encode(&order))
+        };
+        format!("{url}&days={}{order}", period_days(store))
+    });
+    Effect::new(move |_| {
+        let remote = list.read();
+        let problem = remote.failure.as_ref().and_then(RequestError::problem);
+        if problem.is_some_and(|problem| problem.kind.ends_with("feature-level")) {
+            has_usage.set(false);
+        }
+    });
+    let sorting = move |label, class, order| {
+        heading(
+            store,
+            Column::new(label, class).sorted_as(order),
+            "name",
+            false,
+        )
+    };
     let keys = Memo::new(move |_| {
         list.with(|it| it.value.as_ref().map(|it| it.api_keys.clone()))
             .unwrap_or_default()
@@ -34,21 +69,23 @@ pub fn ApiKeysPage(store: AppStore) -> impl IntoView {
     };
     let dialog = KeyDialog::new(store);
     let actions = view! {
+        {export_link(store, String::new())}
         <ActionButton store label="Import" needs=Permission::Operate class="hide-phone" testid="import-keys" run=move || dialog.start(KeyTask::Import) />
         <ActionButton store label="Create key" needs=Permission::Operate class="primary" testid="create-key" run=move || dialog.start(KeyTask::Create) />
     }
     .into_any();
     view! {
         <PageHeader store title="Access" middle=tabs(0) actions />
-        {toolbar(store, "Filter by name or role")}
-        <table class="table access-table" data-testid="api-keys">
+        {toolbar(store, "Filter by name or role", Some(period_control(store)))}
+        <table class="table access-table keys-table" data-testid="api-keys">
             <thead><tr>
-                <th scope="col">"Name"</th>
-                <th class="hide-phone" scope="col">"Key"</th>
+                {sorting("Name", "", "name")}
+                <th class="hide-phone c-extra" scope="col">"Key"</th>
                 <th class="hide-phone" scope="col">"Roles"</th>
-                <th scope="col">"Status"</th>
-                <th class="number hide-phone" scope="col">"Requests"</th>
-                <th class="number hide-phone" scope="col">"Errors"</th>
+                <th class="hide-phone" scope="col">"Status"</th>
+                {sorting("Requests", "number", "requests")}
+                {sorting("Errors", "number hide-phone", "errors")}
+                {sorting("Rejections", "number hide-phone", "rejections")}
                 <th class="hide-phone" scope="col">"Last used"</th>
                 <th class="hide-phone" scope="col">"Ends"</th>
                 <th><span class="reader">"Actions"</span></th>
@@ -84,18 +121,31 @@ fn row(store: AppStore, dialog: KeyDialog, keys: Memo<Vec<ApiKey>>, key: ApiKey)
     let roles = key.roles.join(", ");
     view! {
         <tr data-testid="key-row" data-name=key.name.clone()>
-            <td class="wide"><strong title=format!("{}, created by {}", key.name, key.created_by)>{key.name.clone()}</strong></td>
-            <td class="hide-phone">{key.suffix.map_or_else(|| "imported".into_any(), |it| view! { <code>"\u{2026}" {it}</code> }.into_any())}</td>
+            <td class="name"><a class="row-link" href=catalog::key_url(&key.name)>{key.name.clone()}</a></td>
+            <td class="hide-phone c-extra">{key.suffix.map_or_else(|| "imported".into_any(), |it| view! { <code>"\u{2026}" {it}</code> }.into_any())}</td>
             <td class="hide-phone access-text" title=roles.clone()>{roles.clone()}</td>
-            <td><span class=status_class>{status}</span> {recovered_tag(key.recovered)}</td>
-            <td class="number hide-phone">{changing(|_, it| format::integer(it.requests).into_any())}</td>
-            <td class="number hide-phone">{changing(|_, it| format::integer(it.errors).into_any())}</td>
+            <td class="hide-phone"><span class=status_class>{status}</span> {recovered_tag(key.recovered)}</td>
+            <td class="number">{changing(|_, key| count(counts(key).requests))}</td>
+            <td class="number hide-phone">{changing(|_, key| count(counts(key).errors))}</td>
+            <td class="number hide-phone">{changing(|_, key| key.recent.map(|recent| count(recent.rejections)).into_any())}</td>
             <td class="hide-phone">{changing(|store, it| relative_time(store, it.last_used_at.as_deref()))}</td>
             <td class="hide-phone">{changing(|store, it| relative_time(store, it.revoked_at.as_deref().or(it.expires_at.as_deref())))}</td>
             <td class="c-menu">{rotate} {revoke}</td>
         </tr>
     }
     .into_any()
+}
+
+fn counts(key: &ApiKey) -> UsageCounts {
+    key.recent.unwrap_or(UsageCounts {
+        requests: key.requests,
+        errors: key.errors,
+        rejections: 0,
+    })
+}
+
+fn count(count: u64) -> AnyView {
+    text_cell(TextCell::count(count))
 }
 
 /// With `replaced_id`, it ends only the overlap of a rotation.

@@ -7,6 +7,7 @@ use crate::pure::{access, route};
 use crate::ui::command::CopyableCommand;
 use crate::ui::dialog::ModalDialog;
 use crate::ui::form::{DialogSubmission, duration_field, text_field};
+use gloo_net::http::Method;
 use krakend_api::{ApiKeyImportResult, NewApiKey};
 use leptos::prelude::*;
 use serde_json::{Value, json};
@@ -29,6 +30,8 @@ pub(super) enum KeyTask {
     Create,
     /// Rotates the key of this name.
     Rotate(String),
+    /// Changes the key of this name, which has these roles.
+    SetRoles(String, Vec<String>),
     Import,
 }
 
@@ -61,12 +64,14 @@ impl KeyDialog {
         let title = Signal::derive(move || match self.task.get() {
             KeyTask::Create => "Create an API key".to_owned(),
             KeyTask::Rotate(name) => format!("Rotate {name}"),
+            KeyTask::SetRoles(name, _) => format!("Change the roles of {name}"),
             KeyTask::Import => "Import API keys".to_owned(),
         });
         let content = move || match (self.created.get(), self.task.get()) {
             (Some(created), _) => self.new_key(created),
             (None, KeyTask::Create) => self.create_form(),
             (None, KeyTask::Rotate(name)) => self.rotate_form(name),
+            (None, KeyTask::SetRoles(name, roles)) => self.roles_form(&name, &roles),
             (None, KeyTask::Import) => self.import_form(),
         };
         let ignores_escape = Signal::derive(move || self.created.with(Option::is_some));
@@ -127,6 +132,30 @@ impl KeyDialog {
             {duration_field("The present key stays valid for", &OVERLAP_OPTIONS, overlap_s)}
         };
         submission.form(fields.into_any(), "Rotate key", Box::new(submit))
+    }
+
+    fn roles_form(self, name: &str, current: &[String]) -> AnyView {
+        let submission = DialogSubmission::new(self.store, self.open);
+        let roles = RwSignal::new(current.join(", "));
+        let path = untrack(|| {
+            self.store
+                .fleet_path(&format!("api-keys/{}/roles", route::encode(name)))
+        });
+        let message = format!("{name} has its new roles.");
+        let submit = move || {
+            let body = json!({ "roles": access::parse_roles(&roles.get_untracked()) });
+            submission.send(
+                Method::PUT,
+                path.clone(),
+                &body,
+                submission.close_with(message.clone()),
+            );
+        };
+        let fields = view! {
+            {text_field("Roles", "key-roles", "gold, user", roles)}
+            <p class="note">"The key itself stays the same. Its streams are closed on the endpoints that accept none of these roles."</p>
+        };
+        submission.form(fields.into_any(), "Change roles", Box::new(submit))
     }
 
     fn import_form(self) -> AnyView {

@@ -2,21 +2,25 @@
 
 mod api_keys;
 mod key_dialogs;
+mod key_usage;
 mod limits;
 mod revocations;
 
 pub use api_keys::ApiKeysPage;
+pub use key_usage::ApiKeyPage;
 pub use limits::RateLimitsPage;
 pub use revocations::RevocationsPage;
 
 use crate::data::store::AppStore;
 use crate::data::{navigation, resource};
 use crate::pure::event::StatusMark;
+use crate::pure::requirement::Requirement;
 use crate::pure::{access, clock, format, route};
+use crate::ui::button::DownloadLink;
 use crate::ui::control::{SearchField, SegmentedControl};
 use crate::ui::layout::HeaderTabs;
 use crate::ui::mark::MarkIcon;
-use krakend_api::AccessStatus;
+use krakend_api::{AccessStatus, Permission};
 use leptos::prelude::*;
 
 const PAGE_SIZE: &str = "100";
@@ -33,11 +37,29 @@ fn tabs(current: usize) -> AnyView {
 }
 
 fn query_param(store: AppStore, key: &'static str) -> Signal<String> {
-    Signal::derive(move || {
-        store
-            .location
-            .with(|it| it.get(key).unwrap_or_default().to_owned())
-    })
+    Signal::derive(move || store.query_param(key))
+}
+
+/// The number of UTC days over which usage is summed.
+fn period_days(store: AppStore) -> u64 {
+    store.query_param("days").parse().unwrap_or(30)
+}
+
+fn period_control(store: AppStore) -> AnyView {
+    let choices = vec![(1, "Today"), (7, "7 d"), (30, "30 d"), (400, "400 d")];
+    let choose = move |days: u64| {
+        navigation::update_query(store, &[("days", &days.to_string()), ("after", "")])
+    };
+    view! { <SegmentedControl label="Period" choices chosen=Signal::derive(move || period_days(store)) choose /> }.into_any()
+}
+
+/// Downloads the period's usage of the key with this name, or of all keys if it is empty.
+fn export_link(store: AppStore, name: String) -> AnyView {
+    let href = Signal::derive(move || {
+        let query = [("days", &*period_days(store).to_string()), ("name", &name)];
+        route::build_url(&store.fleet_path("api-key-usage"), &query)
+    });
+    view! { <DownloadLink store label="Export CSV" needs={Requirement::for_any_owner(Permission::Read)} href testid="export-usage" /> }.into_any()
 }
 
 /// Returns the API URL of the page of `resource` that the address selects.
@@ -54,7 +76,7 @@ fn list_url(store: AppStore, resource: &str) -> String {
 }
 
 /// The search field, the filter and the nodes' confirmations, which both lists have.
-fn toolbar(store: AppStore, placeholder: &'static str) -> AnyView {
+fn toolbar(store: AppStore, placeholder: &'static str, more: Option<AnyView>) -> AnyView {
     let status = resource::polled::<AccessStatus>(store, move || store.fleet_path("access-status"));
     let status = Memo::new(move |_| status.with(|it| it.value.clone()));
     let confirmations = move || {
@@ -76,6 +98,7 @@ fn toolbar(store: AppStore, placeholder: &'static str) -> AnyView {
         <div class="toolbar">
             <SearchField placeholder text=query_param(store, "q") change=search />
             <SegmentedControl label="Entries to show" choices=vec![(false, "In force"), (true, "All")] chosen=shows_all choose=show_all />
+            {more}
             <span class="access-status" role="status" data-testid="access-status">{confirmations}</span>
         </div>
     }
@@ -89,7 +112,7 @@ fn list_footer(
     next_cursor: Option<String>,
     empty_text: &'static str,
 ) -> AnyView {
-    let go_to = move |cursor: &str| navigation::update_query(store, &[("after", cursor)]);
+    let go_to = move |cursor: &str| navigation::turn_page(store, cursor);
     let is_first_page = query_param(store, "after").get().is_empty();
     let empty_text = match query_param(store, "q").get().is_empty() && is_first_page {
         true => empty_text,

@@ -44,7 +44,7 @@ pub fn RevocationsPage(store: AppStore) -> impl IntoView {
     let actions = view! { <ActionButton store label="Revoke tokens" needs=Permission::Operate class="primary" testid="add-revocation" run=move || open.set(true) /> }.into_any();
     view! {
         <PageHeader store title="Access" middle=tabs(1) actions />
-        {toolbar(store, "Filter by claim or value")}
+        {toolbar(store, "Filter by claim or value", None)}
         <table class="table access-table" data-testid="revocations">
             <thead><tr>
                 <th scope="col">"Claim"</th>

@@ -4,7 +4,7 @@ use super::{action_path, cancel_button, status, version_link};
 use crate::data::store::{AppStore, ConfirmPrompt};
 use crate::data::{api, resource};
 use crate::pages::configuration::context;
-use crate::pure::{clock, draft_review, format, requirement::Requirement, route};
+use crate::pure::{catalog, clock, draft_review, format, requirement::Requirement, route};
 use crate::ui::button::{ActionButton, confirm};
 use crate::ui::cell;
 use crate::ui::dialog::ModalDialog;
@@ -232,9 +232,16 @@ fn change_line(change: &ConfigurationChange, removed: &[RemovedEndpoint]) -> Any
         .subject
         .trim_start_matches("endpoint ")
         .replace("~1", "/");
+    let mut subject = view! { <code>{subject}</code> }.into_any();
+    // An added endpoint has no page before it serves.
+    if let (Some(method), Some(path)) = (&change.method, &change.endpoint)
+        && change.kind != ChangeKind::Added
+    {
+        subject = view! { <a href=catalog::endpoint_url(method, path)>{subject}</a> }.into_any();
+    }
     // The font has no arrow glyph.
     let details = change.details.join(", ").replace('\u{2192}', "to");
-    view! { <li><span class=class aria-label=label>{sign}</span> <code>{subject}</code> {tags.collect_view()} <span>{details}</span></li> }.into_any()
+    view! { <li><span class=class aria-label=label>{sign}</span> {subject} {tags.collect_view()} <span>{details}</span></li> }.into_any()
 }
 
 fn text_diffs(diff: &ConfigurationDiff) -> AnyView {

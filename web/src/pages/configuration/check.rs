@@ -237,7 +237,7 @@ fn finding(
     let jump = move |_| {
         let shows_form = store
             .location
-            .with_untracked(|it| it.page == PageRoute::Endpoints);
+            .with_untracked(|it| it.page == PageRoute::EndpointForm);
         if !(shows_form && super::form::show_finding(store, &target)) {
             draft.show_in_editor(
                 store,

@@ -45,7 +45,7 @@ pub fn tabs(store: AppStore, current: usize) -> AnyView {
     let tabs = vec![
         ("/configuration".to_owned(), "Versions", None),
         ("/configuration/changes".to_owned(), "Changes", None),
-        ("/configuration/endpoints".to_owned(), "Endpoints", None),
+        ("/configuration/endpoints".to_owned(), "Form", None),
         ("/configuration/editor".to_owned(), "Editor", None),
         ("/configuration/drift".to_owned(), "Drift", Some(drifted)),
         ("/configuration/teams".to_owned(), "Teams", None),

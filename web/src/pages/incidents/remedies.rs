@@ -7,7 +7,7 @@ use crate::pages::changes::review_url;
 use crate::pages::configuration::{run_rollout_action, version_changes};
 use crate::pages::node::{confirm_drain, confirm_restart};
 use crate::pure::{requirement::Requirement, route};
-use crate::ui::button::{ActionButton, confirm};
+use crate::ui::button::{ActionButton, confirm_in_fleet};
 use gloo_net::http::Method;
 use krakend_api::{Incident, IncidentRemedy, Permission, StagedRollout, VersionList};
 use leptos::prelude::*;
@@ -126,6 +126,6 @@ async fn confirm_rollback(store: AppStore, fleet: &str, version: u64) -> Result<
     prompt
         .consequences
         .extend(version_changes(fleet, serving, version).await);
-    confirm(store, prompt);
+    confirm_in_fleet(store, prompt, Some(fleet));
     Ok(())
 }

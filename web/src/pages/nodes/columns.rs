@@ -56,7 +56,7 @@ pub fn ColumnChooser(columns: RwSignal<Vec<NodeColumn>>) -> impl IntoView {
         <button type="button" class="button quiet hide-phone" data-testid="columns" aria-haspopup="dialog" on:click=move |_| open.set(true)>
             <IconView icon=IconName::Columns /> {count}
         </button>
-        <ModalDialog open title="Columns">
+        <ModalDialog open title="Columns" omits_fleet=true>
             <p>"State, node and host are always shown."</p>
             <div class="checks">{boxes}</div>
             <div class="dialog-foot">

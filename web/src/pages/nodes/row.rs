@@ -1,12 +1,12 @@
 //! Renders one row of the node table.
 
-use crate::data::selection::TIME_RANGES;
 use crate::data::store::AppStore;
 use crate::pages::traffic_widgets::error_percent;
 use crate::pure::columns::NodeColumn;
 use crate::pure::event::StatusMark;
 use crate::pure::nodes::{error_ratio, labels, severity, with_removal_reason};
 use crate::pure::rollout::{self, ApplyStatus};
+use crate::pure::scope::PRESET_RANGES;
 use crate::pure::sort::SortExt;
 use crate::pure::status_label;
 use crate::pure::{chart, clock, format};
@@ -166,7 +166,7 @@ pub fn sparkline(store: AppStore, node: &Node, width: f64, height: f64) -> AnyVi
             .requests_over_time
             .clone()
     });
-    let history = history.filter(|_| store.range_s.get() > TIME_RANGES[0].0);
+    let history = history.filter(|_| store.range_s.get() > PRESET_RANGES[0].seconds);
     let values = history.as_ref().unwrap_or(&node.recent_requests_per_s);
     let is_inactive = matches!(node.state, NodeState::Unreachable | NodeState::Down);
     let end = chart::trailing_gap_start(values).filter(|_| is_inactive);

@@ -5,7 +5,6 @@ mod settings;
 
 use super::changes::review_url;
 use super::fleets::tabs;
-use super::teams::selected_team;
 use crate::data::store::AppStore;
 use crate::data::{navigation, resource};
 use crate::pure::{clock, format, promotion, team};
@@ -30,7 +29,7 @@ pub fn PromotionPage(store: AppStore) -> impl IntoView {
                 .unwrap_or_default()
         })
     });
-    let filter = selected_team(store);
+    let filter = Memo::new(move |_| store.query_param("q"));
     let owners = Memo::new(move |_| {
         let filter = filter.get().to_lowercase();
         remote.with(|remote| {
@@ -63,7 +62,7 @@ pub fn PromotionPage(store: AppStore) -> impl IntoView {
             Some(_) => ().into_any(),
         })
     };
-    let change = move |text: String| navigation::update_query(store, &[("team", &text)]);
+    let change = move |text: String| navigation::update_query(store, &[("q", &text)]);
     view! {
         <PageHeader store title="Fleets" middle=tabs(1) />
         <div class="toolbar">

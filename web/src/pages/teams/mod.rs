@@ -40,6 +40,26 @@ pub fn selected_team(store: AppStore) -> Memo<String> {
     })
 }
 
+/// The team stays in the URL when the user switches to another fleet, unless that one lacks it.
+pub fn drop_unknown_team(store: AppStore) {
+    let team = selected_team(store);
+    let list = resource::polled::<TeamList>(store, move || {
+        if team.read().is_empty() {
+            return String::new();
+        }
+        store.fleet_path("teams?consistency=stale")
+    });
+    Effect::new(move |_| {
+        let name = team.get_untracked();
+        let is_unknown = list.read().value.as_ref().is_some_and(|list| {
+            list.next_cursor.is_none() && list.teams.iter().all(|known| known.name != name)
+        });
+        if is_unknown && !name.is_empty() {
+            navigation::update_query(store, &[("team", "")]);
+        }
+    });
+}
+
 /// A drop-down of teams, which a fleet without any does not show.
 pub fn team_filter(store: AppStore, teams: Memo<Vec<Team>>) -> AnyView {
     let choices = Memo::new(move |_| {
@@ -54,7 +74,8 @@ pub fn team_filter(store: AppStore, teams: Memo<Vec<Team>>) -> AnyView {
     });
     let chosen = selected_team(store);
     let is_shown = Memo::new(move |_| choices.with(Vec::len) > 1 || !chosen.with(String::is_empty));
-    let choose = move |name: String| navigation::update_query(store, &[("team", &name)]);
+    let choose =
+        move |name: String| navigation::update_query(store, &[("team", &name), ("after", "")]);
     (move || {
         is_shown
             .get()
@@ -128,7 +149,7 @@ fn row(store: AppStore, team: Team, edit: Callback<Option<Team>>) -> AnyView {
         .cloned()
         .collect::<Vec<_>>()
         .join(", ");
-    let endpoints_url = route::build_url("/configuration/endpoints", &[("team", &team.name)]);
+    let endpoints_url = route::build_url("/endpoints", &[("team", &team.name)]);
     let has_no_target = team.roll_back_to.is_none();
     let blocked = Signal::derive(move || {
         has_no_target.then(|| "No change serves that could be rolled back.".to_owned())

@@ -16,7 +16,7 @@ use crate::pages::teams::{fleet_teams, selected_team, team_filter};
 use crate::pure::endpoints::{self, ConfiguredEndpoint};
 use crate::pure::heat::{self, HeatmapMetric};
 use crate::pure::route::{self, PageLocation};
-use crate::pure::{clock, format, series};
+use crate::pure::{catalog, clock, format, series};
 use crate::ui::control::{Dropdown, TimeRangePicker};
 use crate::ui::heat::{HeatStrip, WIDTH};
 use crate::ui::interaction::RowOrderStabilizer;
@@ -52,9 +52,8 @@ struct TrafficPageState {
     all_backends: RwSignal<bool>,
 }
 
-/// The page that shows the fleet's traffic by endpoint and backend.
-#[component]
-pub fn TrafficPage(store: AppStore) -> impl IntoView {
+/// Fetches the statistics that the URL selects. Only tables need the version's document.
+fn load(store: AppStore, has_tables: bool) -> TrafficPageState {
     let query_param = move |key: &'static str| {
         let read = move |location: &PageLocation| location.get(key).unwrap_or_default().to_owned();
         Memo::new(move |_| store.location.with(read))
@@ -86,6 +85,7 @@ pub fn TrafficPage(store: AppStore) -> impl IntoView {
                 )
             }
         };
+        let team = team.get();
         let has_endpoint_filter = endpoint.with(|it| !it.is_empty());
         let top = if has_endpoint_filter || all_endpoints.get() || all_backends.get() {
             MAX_TOP
@@ -100,7 +100,15 @@ pub fn TrafficPage(store: AppStore) -> impl IntoView {
                 ("endpoint", &endpoint.get()),
                 ("method", &method.get()),
                 ("backend", &backend.get()),
-                ("team", &team.get()),
+                // An endpoint or a backend that a link has chosen may be another team's.
+                (
+                    "team",
+                    if has_endpoint_filter || !backend.read().is_empty() {
+                        ""
+                    } else {
+                        &team
+                    },
+                ),
                 ("range_s", &range),
                 ("step", step),
                 ("from", &from),
@@ -116,7 +124,7 @@ pub fn TrafficPage(store: AppStore) -> impl IntoView {
         statistics.with(|s| s.value.as_ref().map(|s| series::chart_statistics(s, calls)))
     });
     let document = resource::once::<Version>(store, move || {
-        if endpoint.with(String::is_empty) {
+        if endpoint.with(String::is_empty) || !has_tables {
             String::new()
         } else {
             store.newest_version_url()
@@ -131,7 +139,7 @@ pub fn TrafficPage(store: AppStore) -> impl IntoView {
                 .find(is_selected)
         })
     });
-    let page = TrafficPageState {
+    TrafficPageState {
         statistics,
         chart_statistics,
         custom_range: named,
@@ -144,6 +152,42 @@ pub fn TrafficPage(store: AppStore) -> impl IntoView {
         configured_endpoint,
         all_endpoints,
         all_backends,
+    }
+}
+
+fn charts_row(store: AppStore, page: TrafficPageState) -> AnyView {
+    view! {
+        <div class="row row-halves">
+            <charts::RequestsCell store page />
+            <charts::LatencyCell store page />
+        </div>
+    }
+    .into_any()
+}
+
+/// The charts of the endpoint that the URL names.
+pub fn endpoint_charts(store: AppStore) -> AnyView {
+    charts_row(store, load(store, false))
+}
+
+/// The page that shows the fleet's traffic by endpoint and backend.
+#[component]
+pub fn TrafficPage(store: AppStore) -> impl IntoView {
+    let page = load(store, true);
+    let TrafficPageState {
+        statistics,
+        endpoint,
+        backend,
+        custom_range: named,
+        ..
+    } = page;
+    let node = Memo::new(move |_| store.query_param("node"));
+    let method = Memo::new(move |_| store.query_param("method"));
+    let endpoint_link = move || {
+        let path = Some(endpoint.get()).filter(|path| path.starts_with('/'))?;
+        Some(
+            view! { <a class="button" data-testid="endpoint-link" href=catalog::endpoint_url(&method.get(), &path)>"Details"</a> },
+        )
     };
     let filter_text = move || match (endpoint.get(), backend.get()) {
         (endpoint, backend) if backend.is_empty() => format!("{} {endpoint}", method.get()),
@@ -174,6 +218,7 @@ pub fn TrafficPage(store: AppStore) -> impl IntoView {
         navigation::update_query(store, &[("endpoint", ""), ("method", ""), ("backend", "")])
     };
     let actions = view! {
+        {endpoint_link}
         {move || is_filtered().then(|| view! { <button type="button" class="button" data-testid="unfilter" on:click=clear_filter>"All traffic"</button> })}
         {team_filter(store, fleet_teams(store))}
         <Dropdown label="Node" choices chosen=node choose />
@@ -183,10 +228,7 @@ pub fn TrafficPage(store: AppStore) -> impl IntoView {
     .into_any();
     view! {
         <PageHeader store title="Traffic" context actions />
-        <div class="row row-halves">
-            <charts::RequestsCell store page />
-            <charts::LatencyCell store page />
-        </div>
+        {charts_row(store, page)}
         <div class="row row-traffic">
             <table::EndpointsCell store page />
             <div class="stack">

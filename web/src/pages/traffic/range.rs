@@ -48,7 +48,7 @@ pub fn CustomRangePicker(store: AppStore, named: Memo<Option<(i64, i64)>>) -> im
         <button type="button" class="button hide-phone" data-testid="between" title="Custom time range" aria-pressed=move || named.get().is_some().to_string() aria-haspopup="dialog" on:click=move |_| open.set(true)>
             {label} <IconView icon=IconName::Down />
         </button>
-        <ModalDialog open title="Custom time range">
+        <ModalDialog open title="Custom time range" omits_fleet=true>
             <CustomRangeForm store named open />
         </ModalDialog>
     }

@@ -13,6 +13,7 @@ use crate::pure::{format, series};
 use crate::ui::cell;
 use crate::ui::control::SegmentedControl;
 use crate::ui::heat::HeatLegend;
+use crate::ui::link_table::path_text;
 use krakend_api::{EndpointTotals, Statistics, Totals};
 use leptos::prelude::*;
 
@@ -87,6 +88,8 @@ fn endpoint_table(store: AppStore, page: TrafficPageState, s: &Statistics) -> An
     let key = |e: &&EndpointTotals| format!("{} {}", e.method, e.endpoint);
     page.endpoints
         .arrange(&mut list, key, page.order.get(), &s.to);
+    // The sum of the remaining endpoints outranks each single one, and tells least.
+    list.order_by_key(|row| row.endpoint == "(other)");
     if !page.all_endpoints.get() {
         list.truncate(COLLAPSED_ENDPOINTS);
     }
@@ -108,7 +111,7 @@ fn endpoint_table(store: AppStore, page: TrafficPageState, s: &Statistics) -> An
         .map(|e| {
             let series = s.endpoint_series.iter().find(|it| it.endpoint == e.endpoint && it.method == e.method);
             let points = series.map_or(&[][..], |it| &it.points);
-            let name = view! { <code title=e.endpoint.clone()>{e.endpoint.clone()}</code> }.into_any();
+            let name = path_text(&e.endpoint);
             let params = [("endpoint", e.endpoint.as_str()), ("method", e.method.as_str()), ("backend", "")];
             let outlier = e.latency.p99_ms.is_some_and(|ms| p99.len() >= 3 && ms > 1.3 * median && ms > 50.0);
             let ms = |value: Option<f64>| value.map_or_else(|| view! { <span class="none">{format::NO_DATA}</span> }.into_any(), |v| format::latency_ms(v).into_any());
@@ -121,9 +124,9 @@ fn endpoint_table(store: AppStore, page: TrafficPageState, s: &Statistics) -> An
                     <td class="number hide-phone" data-testid="endpoint-sent">{sent_rate(&e.totals, seconds, has_byte_counts)}</td>
                     <td class="number">{error_rate(errors(e), e.totals.requests)}</td>
                     <td class="number">{ms(e.latency.p50_ms)}</td>
-                    <td class="number hide-phone">{ms(e.latency.p90_ms)}</td>
+                    <td class="number hide-phone c-extra">{ms(e.latency.p90_ms)}</td>
                     <td class="number" class:outlier=outlier>{ms(e.latency.p99_ms)}</td>
-                    <td class="number hide-phone">{ms(e.latency.p999_ms)}</td>
+                    <td class="number hide-phone c-extra">{ms(e.latency.p999_ms)}</td>
                 </tr>
             }
         })
@@ -139,7 +142,7 @@ fn endpoint_table(store: AppStore, page: TrafficPageState, s: &Statistics) -> An
                 <th scope="col" colspan="2">"Endpoint"</th>
                 <th class="c-heat" scope="col"><span class="ends"><span>{store.zone().format_datetime(range.0, now)}</span><span>{store.zone().format_datetime(range.1, now)}</span></span></th>
                 <th class="number" scope="col">{head("requests", "Requests/s")}</th><th class="number hide-phone" scope="col">{head("bytes", "Sent/s")}</th><th class="number" scope="col">{head("errors", "Errors")}</th>
-                <th class="number" scope="col">"p50"</th><th class="number hide-phone" scope="col">"p90"</th><th class="number" scope="col">{head("p99", "p99")}</th><th class="number hide-phone" scope="col">"p99.9"</th>
+                <th class="number" scope="col">"p50"</th><th class="number hide-phone c-extra" scope="col">"p90"</th><th class="number" scope="col">{head("p99", "p99")}</th><th class="number hide-phone c-extra" scope="col">"p99.9"</th>
             </tr></thead>
             <tbody>{rows}</tbody>
         </table>

@@ -1,12 +1,14 @@
 //! The list of the draft's endpoints.
 
 use super::FormState;
-use crate::data::navigation;
+use crate::data::{browser, navigation};
 use crate::pages::configuration::check::severity_style;
 use crate::pages::teams::{selected_team, team_filter};
 use crate::pure::endpoint_form::{self, EndpointRow};
 use crate::pure::{format, route};
 use crate::ui::control::SearchField;
+use crate::ui::keyboard::move_row_focus;
+use crate::ui::link_table::path_text;
 use crate::ui::mark::MarkIcon;
 use leptos::prelude::*;
 
@@ -30,7 +32,9 @@ pub fn endpoint_list(form: FormState) -> AnyView {
             .map_or_else(|_| Vec::new(), rows);
         let teams = form.draft.teams.read();
         if let Some(owner) = teams.iter().find(|known| known.name == *team.read()) {
-            rows.retain(|row| owner.grant.owns(&row.path));
+            // A link may have chosen another team's endpoint.
+            let chosen = store.query_param("endpoint").parse().ok();
+            rows.retain(|row| owner.grant.owns(&row.path) || chosen == Some(row.index));
         }
         rows
     });
@@ -61,6 +65,24 @@ pub fn endpoint_list(form: FormState) -> AnyView {
             ],
         )
     };
+    // The list is one tab stop, and the arrow keys move within it.
+    let tab_stop = Memo::new(move |_| {
+        let rows = rows.read();
+        let selected = rows
+            .iter()
+            .find(|row| Some(row.index) == form.selected.get());
+        selected.or(rows.first()).map(|row| row.index)
+    });
+    let move_focus = |event: web_sys::KeyboardEvent| {
+        let delta = match event.key().as_str() {
+            "ArrowDown" => 1,
+            "ArrowUp" => -1,
+            _ => return,
+        };
+        event.prevent_default();
+        move_row_focus(delta);
+    };
+    let focus_form = |_| request_animation_frame(|| browser::focus(".form-body"));
     let item = move |row: EndpointRow| {
         let index = row.index;
         let mark = move || {
@@ -73,8 +95,9 @@ pub fn endpoint_list(form: FormState) -> AnyView {
             })
         };
         view! {
-            <li><a class="row-link" href=move || link(&index.to_string()) title=row.path.clone() data-testid=format!("endpoint-{index}") aria-current=move || (form.selected.get() == Some(index)).then_some("true")>
-                <small>{row.method}</small> <code>{row.path.clone()}</code> {mark}
+            <li><a class="row-link" href=move || link(&index.to_string()) data-testid=format!("endpoint-{index}") tabindex=move || if tab_stop.get() == Some(index) { "0" } else { "-1" }
+                aria-current=move || (form.selected.get() == Some(index)).then_some("true") on:click=focus_form>
+                <small>{row.method}</small> {path_text(&row.path)} {mark}
             </a></li>
         }
     };
@@ -85,7 +108,7 @@ pub fn endpoint_list(form: FormState) -> AnyView {
                 {team_filter(store, form.draft.teams)}
                 <button type="button" class="button add" data-testid="add-endpoint" on:click=move |_| form.add_endpoint()>"Add endpoint"</button>
             </div>
-            <ul>
+            <ul on:keydown=move_focus>
                 <li><a class="row-link" href=move || link("all") data-testid="all-endpoints" aria-current=move || form.selected.get().is_none().then_some("true")>"Settings for all endpoints"</a></li>
                 <For each=shown key=|row| format!("{} {} {}", row.index, row.method, row.path) children=item />
             </ul>

@@ -172,6 +172,38 @@ impl FormState {
         });
     }
 
+    /// Other pages name an endpoint by its route, because they do not know its position in the draft.
+    /// Without one, a team's first endpoint is selected.
+    fn select_linked_endpoint(self) {
+        Effect::new(move |_| {
+            if !self.store.query_param("endpoint").is_empty() {
+                return;
+            }
+            let route = self.store.query_param("route");
+            let team = self.store.query_param("team");
+            let teams = self.draft.teams.read();
+            let owner = teams.iter().find(|known| known.name == team);
+            let is_wanted = |row: &&EndpointRow| {
+                if route.is_empty() {
+                    return owner.is_some_and(|owner| owner.grant.owns(&row.path));
+                }
+                route == row.path || route == format!("{} {}", row.method, row.path)
+            };
+            let rows = self
+                .document
+                .read()
+                .as_ref()
+                .ok()
+                .map(|document| endpoint_form::rows(document, ""));
+            if let Some(row) = rows.iter().flatten().find(is_wanted) {
+                navigation::update_query(
+                    self.store,
+                    &[("endpoint", &row.index.to_string()), ("route", "")],
+                );
+            }
+        });
+    }
+
     fn show_in_editor(self, path: &JsonPath) {
         let line = self.draft.text.with_untracked(|it| path.line_in(it));
         self.draft.show_in_editor(self.store, line.unwrap_or(1), 1);
@@ -192,6 +224,7 @@ pub fn show_finding(store: AppStore, finding: &Finding) -> bool {
 pub fn EndpointForm(store: AppStore, draft: EditorDraft) -> impl IntoView {
     let form = FormState::new(store, draft);
     form.follow_selected_endpoint();
+    form.select_linked_endpoint();
     let syntax_error = Memo::new(move |_| form.document.with(|it| it.as_ref().err().copied()));
     let has_format = Memo::new(move |_| draft.format.with(|it| it.value.is_some()));
     // Other pages link here to add an endpoint.
@@ -216,7 +249,7 @@ pub fn EndpointForm(store: AppStore, draft: EditorDraft) -> impl IntoView {
         None => view! {
             <div class="form-view">
                 {list::endpoint_list(form)}
-                <div class="form-body">
+                <div class="form-body" tabindex="-1">
                     {move || undo_notice(form)}
                     {move || match form.selected.get() {
                         Some(index) => untrack(|| section::endpoint(form, index)),
