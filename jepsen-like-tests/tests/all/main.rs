@@ -36,6 +36,7 @@ mod corruption;
 mod crowd;
 mod dashboard;
 mod dashboard_actions;
+mod dashboard_company;
 mod dashboard_editing;
 mod dashboard_failover;
 mod dashboard_incidents;

@@ -309,7 +309,7 @@ fn format_record(record: &api::AuditRecord) -> String {
 
 fn table(list: &api::AuditList) -> String {
     let mut table = TextTable::new(&[
-        "index", "time", "who", "action", "what", "before", "after", "from",
+        "index", "time", "who", "action", "fleet", "what", "before", "after", "from",
     ]);
     let text = |value: &Option<String>| value.clone().unwrap_or_else(|| "-".into());
     for record in &list.records {
@@ -318,6 +318,7 @@ fn table(list: &api::AuditList) -> String {
             record.time.clone(),
             record.actor.name.clone(),
             record.action.clone(),
+            text(&record.fleet),
             record.subject.clone(),
             text(&record.before),
             text(&record.after),

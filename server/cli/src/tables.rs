@@ -243,11 +243,12 @@ pub fn license(license: &api::License) -> String {
 }
 
 pub fn events(list: &api::EventList) -> String {
-    let mut table = table(&["time", "index", "what"]);
+    let mut table = table(&["time", "index", "fleet", "what"]);
     for event in list.events.iter().rev() {
         table.add_row([
             event.time.clone(),
             event.index.to_string(),
+            or_dash(event.fleet.as_ref()),
             event.message.clone(),
         ]);
     }

@@ -46,6 +46,14 @@ pub struct ActivityLogRow {
     pub record: Option<AuditRecord>,
 }
 
+impl ActivityLogRow {
+    #[must_use]
+    pub fn fleet(&self) -> Option<&str> {
+        let of_event = self.event.as_ref().and_then(|event| event.fleet.as_deref());
+        of_event.or_else(|| self.record.as_ref()?.fleet.as_deref())
+    }
+}
+
 /// The categories that rows can be filtered by.
 pub const KINDS: [&str; 6] = [
     "node",

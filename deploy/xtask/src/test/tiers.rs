@@ -100,6 +100,9 @@ const LONG_RUNS: &[(&str, &str)] = &[
     ("jepsen-like-tests::all", "crowd::"),
     ("jepsen-like-tests::all", "contract::schemathesis"),
     ("jepsen-like-tests::all", "dashboard::every_page"),
+    ("jepsen-like-tests::all", "dashboard_company::images::"),
+    ("jepsen-like-tests::all", "dashboard_company::large_fleet::"),
+    ("jepsen-like-tests::all", "dashboard_company::pages::"),
     ("jepsen-like-tests::all", "dashboard_editing::"),
     ("jepsen-like-tests::all", "dashboard_incidents::"),
     (

@@ -167,15 +167,14 @@ impl Company {
         reviewed
             .retain(|endpoint| endpoint["endpoint"] != REMOVED_PATH || endpoint["method"] != "GET");
         let backend = json!({"host": ["${ORDERS_HOST}"], "url_pattern": "/v2/gift-cards/{code}"});
-        reviewed.push(
-            json!({"endpoint": ADDED_PATH, "backend": [backend]}),
-        );
+        reviewed.push(json!({"endpoint": ADDED_PATH, "backend": [backend]}));
         commit.author = "orders-ci";
         commit.message = "Look up gift cards by their code";
         commit.endpoints = &reviewed;
         self.publish(STAGING, &commit, &["--wait"]).await?;
         let declaration = format!("lost-protection:GET {ADDED_PATH}");
-        self.publish(PRODUCTION, &commit, &["--yes", "--expect", &declaration]).await?;
+        self.publish(PRODUCTION, &commit, &["--yes", "--expect", &declaration])
+            .await?;
         let message = "Allow slower backends during the sale";
         self.publish_platform(STAGING, "4s", message, &["--wait"])
             .await?;

@@ -133,5 +133,6 @@ fn oldest_retained_index(error: &anyhow::Error) -> Option<u64> {
 
 fn format_event(event: &api::Event) -> String {
     let message = event.message.replace(['\n', '\r'], " ");
-    format!("{}  {}  {message}", event.time, event.index)
+    let fleet = event.fleet.as_deref().unwrap_or("-");
+    format!("{}  {}  {fleet}  {message}", event.time, event.index)
 }

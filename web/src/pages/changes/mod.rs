@@ -66,7 +66,7 @@ pub fn ChangesPage(store: AppStore) -> impl IntoView {
         view! { {team_filter(store, fleet_teams(store))} {undo_button(store)} }.into_any();
     view! {
         <PageHeader store title="Configuration" context=context(store) middle=tabs(store, 1) actions />
-        <table class="table access-table alerting-table" data-testid="change-list">
+        <table class="table access-table alerting-table change-list" data-testid="change-list">
             <thead><tr>
                 <th scope="col">"Change"</th>
                 <th scope="col">"Status"</th>

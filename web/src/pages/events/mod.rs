@@ -205,7 +205,7 @@ fn EventTable(store: AppStore, page: EventsPageState) -> impl IntoView {
             <table class="table events-table" data-testid="events"
                 on:pointerenter=move |_| page.interaction.set_hovered(true) on:pointerleave=move |_| page.interaction.set_hovered(false)
                 on:focusin=move |_| page.interaction.set_focused(true) on:focusout=move |_| page.interaction.set_focused(false)>
-                <thead><tr><th class="c-time" scope="col">{format!("Time, {}", browser::zone_name())}</th><th scope="col">"Event"</th><th class="c-kind" scope="col">"Kind"</th><th class="c-by" scope="col">"By"</th><th class="number c-index" scope="col">"Log index"</th></tr></thead>
+                <thead><tr><th class="c-time" scope="col">{format!("Time, {}", browser::zone_name())}</th><th scope="col">"Event"</th><th class="hide-phone" scope="col">"Fleet"</th><th class="c-kind" scope="col">"Kind"</th><th class="c-by" scope="col">"By"</th><th class="number c-index" scope="col">"Log index"</th></tr></thead>
                 <tbody><For each=rows key let(matching)>{row(store, page, &matching)}</For></tbody>
             </table>
             <p class="cell more-rows">{move || {
@@ -258,8 +258,9 @@ fn row(store: AppStore, page: EventsPageState, row: &ActivityLogRow) -> impl Int
     let audited = row.record.is_some();
     view! {
         <tr class:selected=move || page.open.get() == Some(key) data-testid="event-row">
-            <td class="c-time"><time title=clock::format_utc(row.at_ms)>{time}</time></td>
+            <td class="c-time"><time title=clock::format_utc(row.at_ms)>{time}</time> <small class="row-fleet">{row.fleet().map(str::to_owned)}</small></td>
             <td class="wide"><MarkIcon mark=row.mark /> <button type="button" class="row-link" aria-expanded=move || (page.open.get() == Some(key)).to_string() on:click=toggle>{row.text.clone()}</button></td>
+            <td class="hide-phone">{row.fleet().map(str::to_owned)}</td>
             <td class="c-kind">{row.kind}</td>
             <td class="c-by" class:strong=audited>{row.actor.clone()}</td>
             <td class="number c-index">{format::integer(row.index)}</td>
