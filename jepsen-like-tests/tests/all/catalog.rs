@@ -146,6 +146,7 @@ async fn a_key_has_its_usage_through_a_rotation_and_a_review_names_the_callers_o
         ],
     );
     ensure!(!export.contains("acme"), "{export}");
+    fleet.run("api-keys export nobody", 1).await?;
 
     fleet.run("fleets policy --verify 0s --approval", 0).await?;
     let output = team.publish(&fleet, &order_endpoints()[..1], "", 0).await?;
@@ -153,6 +154,47 @@ async fn a_key_has_its_usage_through_a_rotation_and_a_review_names_the_callers_o
     assert_contains(&output, &[warning]);
     assert_contains(&fleet.run("queue show 2", 0).await?, &[warning]);
     assert_other_fleets_see_no_key(&fleet).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removal_shows_the_use_of_a_path_with_a_variable_or_a_renamed_parameter() -> Result<()> {
+    let fleet = TestFleet::start(1).await?;
+    fleet.group.wait_for_newest_level().await?;
+    let file = fleet.group.dir.path().join("paths.json");
+    let write = |paths: &[&str]| {
+        let endpoints = Vec::from_iter(paths.iter().map(|path| keyed(path, "gold")));
+        let document = json!({"version": 3, "host": [fleet.backend.url()], "endpoints": endpoints});
+        std::fs::write(&file, document.to_string())
+    };
+    let publish = format!("config publish {} --var BASE=api --wait", file.display());
+    write(&["/${BASE}/used", "/${BASE}/idle", "/carts/{id}", "/idle"])?;
+    fleet.run(&publish, 0).await?;
+    let key = new_key(&fleet.group, "create acme --roles gold")?;
+    for path in ["/api/used", "/carts/7"] {
+        assert_all_respond(&fleet.pool, (path, &key), 200).await?;
+    }
+    fleet.wait_for_counted_requests(6).await?;
+    wait_for_output(
+        &fleet,
+        "api-keys show acme --output json",
+        "\"requests\": 6",
+    )
+    .await?;
+
+    write(&["/${BASE}/used", "/${BASE}/idle", "/carts/{cart}", "/idle"])?;
+    fleet.run(&publish, 0).await?;
+    assert_eq!(listed_paths(&fleet, "unused_days=30").await?, ["/idle"]);
+    write(&["/other"])?;
+    assert_contains(
+        &fleet.run(&publish, 0).await?,
+        &[
+            "GET /${BASE}/used: 3 (called by acme)",
+            "GET /carts/{cart}: 3 (called by acme)",
+            "GET /idle: none",
+            "GET /${BASE}/idle: unknown",
+        ],
+    );
+    Ok(())
 }
 
 /// An old-style token that is bound to one fleet reads the others, but nothing of their clients.
@@ -203,7 +245,7 @@ async fn a_restore_brings_back_the_history_but_no_role_that_was_taken_away() -> 
     assert_all_respond(&fleet.pool, ("/orders/list", &key), 200).await?;
     assert_contains(
         &fleet.run("endpoints show /orders/export", 0).await?,
-        &["acme", "11111111"],
+        &["acme", "11111111", "its restore at"],
     );
     let list = fleet.get("/v1/fleets/default/endpoints").await?;
     ensure!(

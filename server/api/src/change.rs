@@ -82,24 +82,8 @@ pub struct ChangeReview {
     /// Compares its owner's part with the serving one, or with the one that it replaced. Secrets are hidden. Null if the change
     /// has no content, or that is no longer stored.
     pub diff: Option<ConfigurationDiff>,
-    /// The endpoints that a pending change removes, busiest first.
-    pub removed: Vec<RemovedEndpoint>,
     /// Why the caller cannot approve it although it may review changes, such as being its author.
     pub approval_refusal: Option<String>,
-}
-
-/// An endpoint that a change removes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct RemovedEndpoint {
-    pub method: String,
-    pub endpoint: String,
-    /// Its requests in the last day.
-    pub requests: u64,
-    /// The API keys that call it. Absent for a token that may not read them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(nullable = false))]
-    pub callers: Option<crate::EndpointCallers>,
 }
 
 /// The checks and limits in an endpoint's own settings.

@@ -226,7 +226,11 @@ pub struct ConfigurationChange {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub protection: Option<crate::EndpointProtection>,
-    /// The API keys that call an endpoint that an unpublished or pending change removes. Absent for a token that may not read them.
+    /// The last day's requests to a removed endpoint. Absent if they are unknown, or if only its parameters are renamed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub requests: Option<u64>,
+    /// The API keys that call a removed endpoint, unless the diff starts from a past version. Absent for a token that may not read them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub callers: Option<crate::EndpointCallers>,

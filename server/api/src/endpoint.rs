@@ -18,7 +18,7 @@ pub struct Endpoint {
     pub protection: Option<EndpointProtection>,
     /// The hosts of its backends, without credentials.
     pub hosts: Vec<String>,
-    /// False if nodes fill in a part of its path. Its traffic is then unknown.
+    /// False if its path has a variable. The requests of nodes with their own value are then missing, and it is never listed as unused.
     pub is_counted: bool,
     /// Since the start of this hour yesterday.
     pub requests: u64,

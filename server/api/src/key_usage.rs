@@ -4,6 +4,14 @@ use serde::{Deserialize, Serialize};
 
 /// The header with the time from which an export has rows.
 pub const USAGE_SINCE_HEADER: &str = "x-usage-since";
+/// The header with the time of a restore in an export's period or after it.
+pub const USAGE_RESTORE_HEADER: &str = "x-usage-restored-at";
+
+/// One sentence on the requests that a restore has lost.
+#[must_use]
+pub fn describe_usage_gap(restored_at: &str) -> String {
+    format!("The requests between a backup and its restore at {restored_at} are missing.")
+}
 
 /// The requests with a valid key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +40,8 @@ pub struct ApiKeyUsage {
     pub endpoints: Vec<KeyEndpointUsage>,
     /// The requests since `endpoints_since` that are in none of `endpoints`. If there are any, those are a lower bound.
     pub unlisted_requests: u64,
+    /// The last restore after `since`. The requests between its backup and this time are missing.
+    pub restored_at: Option<String>,
 }
 
 /// A key's requests on one day.
@@ -64,8 +74,10 @@ pub struct EndpointCallers {
     pub key_count: u64,
     /// The requests with keys from the configuration, or with keys beyond the limit of names.
     pub unnamed_requests: u64,
-    /// False if a key may be missing, and its counts too low.
+    /// False if some requests were counted without their key or their endpoint.
     pub is_complete: bool,
+    /// The last restore after `since`. The requests between its backup and this time are missing.
+    pub restored_at: Option<String>,
 }
 
 /// One key's requests to an endpoint.
@@ -78,33 +90,33 @@ pub struct EndpointCaller {
 }
 
 impl ApiKeyUsage {
-    /// One sentence on what `endpoints` lacks, unless it is complete.
+    /// One sentence for each reason that the usage is incomplete.
     #[must_use]
-    pub fn approximation(&self) -> Option<String> {
-        if self.unlisted_requests == 0 {
-            return None;
+    pub fn approximations(&self) -> Vec<String> {
+        let mut reasons = Vec::from_iter(self.restored_at.as_deref().map(describe_usage_gap));
+        if self.unlisted_requests > 0 {
+            reasons.push(format!(
+                "The endpoints of {} more requests are unknown: a limit of the service rejected them, a node of release 0.3 served them, or they were beyond the limit of names.",
+                self.unlisted_requests
+            ));
         }
-        Some(format!(
-            "The endpoints of {} more requests are unknown: a limit of the service rejected them, or they were beyond the limit of names.",
-            self.unlisted_requests
-        ))
+        reasons
     }
 }
 
 impl EndpointCallers {
-    /// One sentence on what the list lacks, unless it is complete.
+    /// One sentence for each reason that the list is incomplete.
     #[must_use]
-    pub fn approximation(&self) -> Option<String> {
+    pub fn approximations(&self) -> Vec<String> {
+        let mut reasons = Vec::from_iter(self.restored_at.as_deref().map(describe_usage_gap));
         match self.unnamed_requests {
-            _ if self.is_complete => None,
-            0 => Some(
-                "Keys may be missing: some nodes did not report endpoints, as before release 0.4."
-                    .into(),
-            ),
-            requests => Some(format!(
+            _ if self.is_complete => {}
+            0 => reasons.push("Keys may be missing: some nodes did not report endpoints, as before release 0.4.".into()),
+            requests => reasons.push(format!(
                 "Keys are missing: those of {requests} more requests are in the configuration, or beyond the limit of names."
             )),
         }
+        reasons
     }
 
     /// Names up to `limit` keys, as in `called by acme, globex and 3 more keys`. `None` if no key is known to call it.

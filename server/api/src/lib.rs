@@ -61,8 +61,7 @@ pub use audit::{
 pub use budget::{Budget, BudgetConfirmation, BudgetPlan, BudgetResource};
 pub use bundle_files::{FileCheck, FileCheckRequest};
 pub use change::{
-    Change, ChangeAction, ChangeList, ChangeReview, EndpointProtection, Owner, Prediction,
-    RemovedEndpoint, Undone,
+    Change, ChangeAction, ChangeList, ChangeReview, EndpointProtection, Owner, Prediction, Undone,
 };
 pub use clock::{Clock, ClockHold, ClockSet, ManagerClock};
 pub use configuration::{
@@ -91,8 +90,8 @@ pub use judge::{
     JudgeSettings, RolloutNote,
 };
 pub use key_usage::{
-    ApiKeyUsage, DailyUsage, EndpointCaller, EndpointCallers, KeyEndpointUsage, USAGE_SINCE_HEADER,
-    UsageCounts,
+    ApiKeyUsage, DailyUsage, EndpointCaller, EndpointCallers, KeyEndpointUsage,
+    USAGE_RESTORE_HEADER, USAGE_SINCE_HEADER, UsageCounts, describe_usage_gap,
 };
 pub use keyring::{GossipKey, GossipKeyInUse, GossipKeyInstalled, GossipKeyRemoved, KeyringStatus};
 pub use license::{License, LicenseCheck, LicenseState};

@@ -40,6 +40,22 @@ impl CountedEndpoint {
             path: path.into(),
         }
     }
+
+    /// The endpoint without the names of its parameters, which clients never see.
+    pub fn route(&self) -> EndpointRoute {
+        EndpointRoute::new(&self.method, &self.path)
+    }
+}
+
+/// The requests that an endpoint takes. Renaming a parameter does not change it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct EndpointRoute(CountedEndpoint);
+
+impl EndpointRoute {
+    pub fn new(method: &str, path: &str) -> Self {
+        let path = krakend_routing::without_parameter_names(path);
+        Self(CountedEndpoint::new(method, &path))
+    }
 }
 
 impl std::fmt::Display for CountedEndpoint {

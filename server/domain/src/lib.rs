@@ -107,7 +107,9 @@ pub use incident::{
     IncidentSubject, IncidentValue, MAX_INCIDENTS, MAX_OPEN_INCIDENTS, REQUESTS_REFUSED_KIND,
     TRAFFIC_FALLEN_KIND,
 };
-pub use input_usage::{CountedEndpoint, InputReport, InputUsage, NameUsage, USAGE_LEVEL};
+pub use input_usage::{
+    CountedEndpoint, EndpointRoute, InputReport, InputUsage, NameUsage, USAGE_LEVEL,
+};
 pub use key_usage::{
     CATALOG_LEVEL, CallerSummary, CallerTable, Day, DayRange, KeyActivity, MAX_CALLER_PAIRS,
     PeriodUsage, USAGE_SHARDS, UsageBatch, UsageBlockKey, UsageCounts, UsageKind, UsageSlot,

@@ -170,6 +170,8 @@ impl Company {
                 "  touch {dir}/{OUTAGE_FILE}     # the service of {FAILING_TEAM} fails until you remove the file"
             ),
             String::new(),
+            "An outage in the first minutes is blamed on the versions that have just arrived."
+                .into(),
             format!("Ctrl-C ends all of it. Files and logs: {dir}"),
         ];
         Ok(lines.map(|line| format!("\n  {line}")).concat() + "\n")

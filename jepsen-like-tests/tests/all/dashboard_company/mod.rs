@@ -60,7 +60,7 @@ impl CompanyPage<'_> {
         let token = std::fs::read_to_string(self.group.token_file(token_name))?;
         self.browser.type_into("login-token", token.trim()).await?;
         self.click("login-submit").await?;
-        self.wait_for_query("fleet=production").await
+        self.wait_for_element("node").await
     }
 
     async fn wait_for_query(&self, part: &str) -> Result<()> {

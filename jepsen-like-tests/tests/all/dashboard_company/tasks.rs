@@ -110,6 +110,7 @@ async fn operate_the_platform(page: &CompanyPage<'_>) -> Result<()> {
 }
 
 async fn work_in_a_team(page: &CompanyPage<'_>) -> Result<()> {
+    page.wait_for_query("fleet=production").await?;
     page.wait_for_query("team=orders").await?;
     let configuration = (SIDEBAR, "Configuration");
     let changes = (PAGE, "Changes");
@@ -143,9 +144,12 @@ async fn work_in_a_team(page: &CompanyPage<'_>) -> Result<()> {
     .await?;
     let timeout = "const field = document.querySelector('.form-body input[id$=\"/timeout\"]'); field.value = '9s'; return field.dispatchEvent(new Event('input', {bubbles: true}))";
     page.wait_until("the timeout is changed", timeout).await?;
-    page.click("publish-team").await?;
-    page.wait_for_match(DIALOG, "Fleet production.*PUT /orders/v1/returns/")
-        .await?;
+    page.click("publish").await?;
+    page.wait_for_match(
+        DIALOG,
+        "Fleet production.*It lacks change 7.*PUT /orders/v1/returns/",
+    )
+    .await?;
 
     page.reach(
         &[configuration, (PAGE, "Teams"), (".c-menu", "Roll back")],

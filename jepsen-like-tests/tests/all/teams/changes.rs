@@ -65,9 +65,10 @@ async fn a_review_shows_all_blocks_nobody_and_tells_the_author_why_it_was_reject
         TIMEOUT,
         || async {
             let review = fleet.get("/v1/fleets/default/changes/p2/review").await?;
+            let changes = &review["diff"]["changes"];
             Ok(PollResult::ready_if(
-                review["removed"][0]["requests"] == NODES,
-                &review["removed"],
+                changes[0]["requests"] == NODES,
+                changes,
             ))
         },
     )

@@ -171,7 +171,7 @@ fn format_endpoints(usage: &api::ApiKeyUsage) -> Option<String> {
     if usage.endpoints.len() > MAX_LISTED_ENDPOINTS {
         lines.push("`--output json` lists more.".into());
     }
-    lines.extend(usage.approximation());
+    lines.extend(usage.approximations());
     Some(lines.join("\n"))
 }
 
@@ -206,6 +206,9 @@ impl ExportArgs {
         };
         if let Some(since) = response.headers().get(api::USAGE_SINCE_HEADER) {
             krakend_log::print_stderr!("the rows begin at {}", since.to_str()?);
+        }
+        if let Some(restored_at) = response.headers().get(api::USAGE_RESTORE_HEADER) {
+            krakend_log::print_stderr!("{}", api::describe_usage_gap(restored_at.to_str()?));
         }
         // Nothing is written unless the whole export has arrived, because it may become an invoice.
         let rows = response.into_body().collect().await?.to_bytes();

@@ -29,7 +29,6 @@ pub async fn review(
     Ok(api::ChangeReview {
         change,
         diff,
-        removed: Vec::new(),
         approval_refusal: None,
     })
 }

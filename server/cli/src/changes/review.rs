@@ -35,7 +35,7 @@ fn format_review(review: &api::ChangeReview) -> String {
     let mut sections = vec![format_facts(change)];
     match &review.diff {
         Some(diff) => {
-            sections.push(format_changes(diff, &review.removed));
+            sections.push(format_changes(diff));
             let files = diff.files.iter().map(|file| file.unified.as_str());
             let lines = String::from_iter([diff.unified.as_str()].into_iter().chain(files));
             sections.push(lines.trim_end().to_owned());
@@ -93,7 +93,7 @@ fn format_facts(change: &api::Change) -> String {
 }
 
 /// Nothing is cut, because any entry may be the one that matters.
-fn format_changes(diff: &api::ConfigurationDiff, removed: &[api::RemovedEndpoint]) -> String {
+fn format_changes(diff: &api::ConfigurationDiff) -> String {
     let mut lines = vec![format!(
         "compared with v{}: {}",
         diff.from,
@@ -101,14 +101,11 @@ fn format_changes(diff: &api::ConfigurationDiff, removed: &[api::RemovedEndpoint
     )];
     lines.extend(consequence_lines(diff));
     for change in &diff.changes {
-        let traffic = removed.iter().find(|removed| {
-            change.method.as_ref() == Some(&removed.method)
-                && change.endpoint.as_ref() == Some(&removed.endpoint)
-        });
-        let note = match (traffic, &change.protection) {
-            (Some(removed), _) => format!(" ({} requests in the last day)", removed.requests),
-            (None, Some(protection)) => format!(" ({protection})"),
-            (None, None) => String::new(),
+        let note = match &change.protection {
+            Some(protection) if change.kind != api::ChangeKind::Removed => {
+                format!(" ({protection})")
+            }
+            _ => String::new(),
         };
         lines.push(format!("{}{note}", change_heading(change)));
         lines.extend(
@@ -137,7 +134,9 @@ mod tests {
             (0..30).map(|index| endpoint("added", format!("/{index}"), &["auth/validator"])),
         );
         changes.push(endpoint("added", "/open".into(), &[]));
-        changes.push(endpoint("removed", "/old".into(), &[]));
+        let mut removed = endpoint("removed", "/old".into(), &[]);
+        removed["requests"] = 1234.into();
+        changes.push(removed);
         let review = json!({
             "change": {
                 "id": "p3", "fleet": "shop", "action": "publish", "summary": "replace the part of the platform",
@@ -149,7 +148,6 @@ mod tests {
                 "fleet": "shop", "from": 4, "to": 0, "endpoints_added": 31, "endpoints_changed": 0, "endpoints_removed": 1,
                 "changes": changes, "unified": "+  \"input_headers\": [\"*\"]\n",
             },
-            "removed": [{"method": "GET", "endpoint": "/old", "requests": 1234}],
         });
         let text = format_review(&serde_json::from_value(review).expect("a review"));
         for line in [

@@ -118,7 +118,14 @@ pub fn change_heading(change: &api::ConfigurationChange) -> String {
         api::ChangeKind::Changed => '~',
         api::ChangeKind::Removed => '-',
     };
-    format!("{mark} {}", change.subject)
+    match change.requests {
+        Some(requests) => format!(
+            "{mark} {} ({} in the last day)",
+            change.subject,
+            plural(requests, "request")
+        ),
+        None => format!("{mark} {}", change.subject),
+    }
 }
 
 #[cfg(test)]
@@ -134,6 +141,7 @@ mod tests {
             endpoint: None,
             details: details.iter().map(|it| (*it).to_owned()).collect(),
             protection: None,
+            requests: None,
             callers: None,
         };
         let mut changes = vec![

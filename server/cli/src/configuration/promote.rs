@@ -112,7 +112,7 @@ impl PromoteArgs {
         }
         if output == OutputFormat::Table && preview.prediction.outcome != "refused" {
             let prompts = !self.yes && removed_endpoints::can_prompt(output);
-            if removed_endpoints::warn_and_confirm(client, &preview.diff, prompts).await? {
+            if removed_endpoints::warn_and_confirm(&preview.diff, prompts)? {
                 parameters.push(CONFIRM_REMOVALS.into());
             }
         }

@@ -160,8 +160,7 @@ impl PublishArgs {
         if self.previews(output)
             && let Ok(diff) = removed_endpoints::diff_against_served(client, document, fleet).await
         {
-            confirmed |=
-                removed_endpoints::warn_and_confirm(client, &diff, self.prompts(output)).await?;
+            confirmed |= removed_endpoints::warn_and_confirm(&diff, self.prompts(output))?;
         }
         parameters.extend(confirmed.then(|| CONFIRM_REMOVALS.to_owned()));
         source.store(client, fleet).await?;
@@ -250,9 +249,7 @@ impl PublishArgs {
             && let Ok(diff) = request.send(client).await
         {
             if self.previews(output) {
-                confirmed |=
-                    removed_endpoints::warn_and_confirm(client, &diff, self.prompts(output))
-                        .await?;
+                confirmed |= removed_endpoints::warn_and_confirm(&diff, self.prompts(output))?;
             }
             changes.push(diff_text::format_team_changes(&diff));
             let mut declared = self.draft.start.expect.clone();

@@ -1,5 +1,6 @@
 //! Warns, before publishing, about the endpoints and protections that a new version removes.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
 
@@ -8,7 +9,6 @@ use krakend_log::print_stderr;
 
 use super::{default_version::newest_version, diff_request::DiffRequest};
 use crate::{
-    api_path::percent_encode,
     client::ApiClient,
     fleet_lookup,
     output::{ExitCodeError, OutputFormat},
@@ -17,14 +17,6 @@ use crate::{
 
 /// The maximum number of removed endpoints that are listed.
 const MAX_LISTED: usize = 20;
-const SECONDS_PER_DAY: u32 = 86_400;
-
-/// An endpoint that the new version removes, with its request count of the last day.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct RemovedEndpoint {
-    name: String,
-    requests: u64,
-}
 
 /// Returns the digest of the newest version, or "0" if the fleet has no version.
 pub async fn newest_digest(client: &ApiClient, fleet: &str) -> anyhow::Result<String> {
@@ -41,12 +33,15 @@ pub fn can_prompt(output: OutputFormat) -> bool {
 
 /// Lists the endpoints that the fleet serves and the document lacks. With `should_prompt`, the user must confirm their removal,
 /// and that of any protection. Returns true if the user confirmed the removal of endpoints.
-pub async fn warn_and_confirm(
-    client: &ApiClient,
+pub fn warn_and_confirm(
     diff: &api::ConfigurationDiff,
     should_prompt: bool,
 ) -> anyhow::Result<bool> {
-    let removes_endpoints = warn_of_removals(client, &diff.fleet, diff).await;
+    let removed = find_removed(&diff.changes);
+    let removes_endpoints = !removed.is_empty();
+    if removes_endpoints {
+        print_stderr!("{}", format_warning(&diff.fleet, &removed));
+    }
     if !should_prompt || (!removes_endpoints && diff.lost_protections.is_empty()) {
         return Ok(false);
     }
@@ -57,24 +52,6 @@ pub async fn warn_and_confirm(
         return Err(ExitCodeError::with_code(1, "nothing was published"));
     }
     Ok(removes_endpoints)
-}
-
-/// Returns whether it listed any endpoint.
-async fn warn_of_removals(client: &ApiClient, fleet: &str, diff: &api::ConfigurationDiff) -> bool {
-    if diff.endpoints_removed == 0 {
-        return false;
-    }
-    let path = format!(
-        "/v1/statistics?fleet={}&range_s={SECONDS_PER_DAY}&top=2000",
-        percent_encode(fleet)
-    );
-    let statistics = client.get::<api::Statistics>(&path).await.ok();
-    let removed = find_removed(diff, statistics.as_ref());
-    if removed.is_empty() {
-        return false;
-    }
-    print_stderr!("{}", format_warning(fleet, &removed, statistics.is_some()));
-    true
 }
 
 pub(super) async fn diff_against_served(
@@ -94,32 +71,19 @@ pub(super) async fn diff_against_served(
     request.send(client).await
 }
 
-/// Returns the endpoints that `diff` removes, busiest first.
-fn find_removed(
-    diff: &api::ConfigurationDiff,
-    statistics: Option<&api::Statistics>,
-) -> Vec<RemovedEndpoint> {
-    let rows = statistics.map_or(&[][..], |it| &it.endpoints);
-    let added = diff.changes.iter();
-    let added = added.filter(|it| it.kind == api::ChangeKind::Added);
-    let added: BTreeSet<_> = added.map(route_key).collect();
-    // Renaming a path parameter removes nothing that a client can call.
-    let changes = diff
-        .changes
+/// Returns the removals of endpoints, busiest first.
+fn find_removed(changes: &[api::ConfigurationChange]) -> Vec<&api::ConfigurationChange> {
+    let added = changes
         .iter()
-        .filter(|it| !added.contains(&route_key(it)));
-    let removed = changes.filter_map(|change| {
-        let (path, method) = (change.endpoint.as_ref()?, change.method.as_ref()?);
-        let row = rows
-            .iter()
-            .find(|row| (&row.endpoint, &row.method) == (path, method));
-        (change.kind == api::ChangeKind::Removed).then(|| RemovedEndpoint {
-            name: format!("{method} {path}"),
-            requests: row.map_or(0, |row| row.totals.requests),
-        })
-    });
-    let mut removed: Vec<_> = removed.collect();
-    removed.sort_by(|a, b| (b.requests, &a.name).cmp(&(a.requests, &b.name)));
+        .filter(|change| change.kind == api::ChangeKind::Added);
+    let added = BTreeSet::from_iter(added.map(route_key));
+    // Renaming a path parameter removes nothing that a client can call.
+    let mut removed = Vec::from_iter(changes.iter().filter(|change| {
+        change.kind == api::ChangeKind::Removed
+            && change.endpoint.is_some()
+            && !added.contains(&route_key(change))
+    }));
+    removed.sort_by_key(|change| Reverse(change.requests));
     removed
 }
 
@@ -130,23 +94,27 @@ fn route_key(change: &api::ConfigurationChange) -> (Option<&str>, Vec<&str>) {
     (change.method.as_deref(), normalized.collect())
 }
 
-fn format_warning(fleet: &str, removed: &[RemovedEndpoint], has_counts: bool) -> String {
-    let count = u32::try_from(removed.len()).unwrap_or(u32::MAX);
+fn format_warning(fleet: &str, removed: &[&api::ConfigurationChange]) -> String {
     let mut lines = vec![format!(
-        "{} of fleet {fleet} will be removed{}",
-        plural(count, "endpoint"),
-        if has_counts {
-            ", with these requests in the last day:"
-        } else {
-            " (request counts unavailable):"
-        }
+        "{} of fleet {fleet} will be removed, with these requests in the last day:",
+        plural(removed.len() as u64, "endpoint"),
     )];
-    let listed = removed.iter().take(MAX_LISTED);
-    lines.extend(listed.map(|it| match (has_counts, it.requests) {
-        (false, _) => format!("- {}", it.name),
-        (true, 0) => format!("- {}: none", it.name),
-        (true, requests) => format!("- {}: {requests}", it.name),
-    }));
+    for change in removed.iter().take(MAX_LISTED) {
+        let method = change.method.as_deref().unwrap_or_default();
+        let path = change.endpoint.as_deref().unwrap_or_default();
+        let requests = match change.requests {
+            None => "unknown".into(),
+            Some(0) => "none".into(),
+            Some(requests) => requests.to_string(),
+        };
+        let callers = change.callers.as_ref();
+        lines.push(
+            match callers.and_then(|callers| callers.describe(usize::MAX)) {
+                Some(callers) => format!("- {method} {path}: {requests} ({callers})"),
+                None => format!("- {method} {path}: {requests}"),
+            },
+        );
+    }
     let more = removed.len().saturating_sub(MAX_LISTED);
     if more > 0 {
         lines.push(format!("and {more} more: `config diff --file` lists them"));
@@ -156,62 +124,38 @@ fn format_warning(fleet: &str, removed: &[RemovedEndpoint], has_counts: bool) ->
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
-    fn removed_endpoints_are_listed_with_their_request_counts_busiest_first() {
-        let change = |kind, path: &str| api::ConfigurationChange {
-            kind,
-            subject: format!("endpoint GET {path}"),
-            method: Some("GET".into()),
-            endpoint: Some(path.into()),
-            details: Vec::new(),
-            protection: None,
-            callers: None,
+    fn removed_endpoints_are_listed_with_their_use_busiest_first() {
+        let change = |kind: &str, path: &str, requests: Option<u64>| -> api::ConfigurationChange {
+            let change = json!({
+                "kind": kind, "subject": "", "method": "GET", "endpoint": path, "details": [], "requests": requests,
+            });
+            serde_json::from_value(change).expect("a change")
         };
-        let diff = api::ConfigurationDiff {
-            fleet: "default".into(),
-            from: 1,
-            to: 0,
-            endpoints_added: 0,
-            endpoints_changed: 1,
-            endpoints_removed: 2,
-            changes: vec![
-                change(api::ChangeKind::Removed, "/old"),
-                change(api::ChangeKind::Changed, "/kept"),
-                change(api::ChangeKind::Removed, "/users/{id}"),
-                change(api::ChangeKind::Added, "/users/{user}"),
-                change(api::ChangeKind::Removed, "/orders"),
-            ],
-            unified: String::new(),
-            files: Vec::new(),
-            declarable: Vec::new(),
-            consequences: Vec::new(),
-            lost_protections: Vec::new(),
-            changed_protections: Vec::new(),
-            to_fleet: None,
-            warnings: Vec::new(),
-            certificate_warnings: Vec::new(),
-        };
-        let rows = ["/kept", "/orders"].map(|path| api::EndpointTotals {
-            endpoint: path.into(),
-            method: "GET".into(),
-            totals: api::Totals {
-                requests: 1_234,
-                ..api::Totals::default()
-            },
-            latency: api::Latency::default(),
+        let mut changes = [
+            change("removed", "/orders", Some(1_234)),
+            change("removed", "/${BASE}/a", None),
+            change("removed", "/old", Some(0)),
+            change("changed", "/kept", None),
+            change("removed", "/users/{id}", None),
+            change("added", "/users/{user}", None),
+        ];
+        changes[0].callers = Some(api::EndpointCallers {
+            unnamed_requests: 3,
+            ..api::EndpointCallers::default()
         });
-        let statistics = api::Statistics {
-            endpoints: rows.into(),
-            ..api::Statistics::default()
-        };
-        let found = find_removed(&diff, Some(&statistics));
         assert_eq!(
-            format_warning("default", &found, true),
-            "2 endpoints of fleet default will be removed, with these requests in the last day:\n- GET /orders: 1234\n- GET /old: none"
+            Vec::from_iter(format_warning("default", &find_removed(&changes)).lines()),
+            [
+                "3 endpoints of fleet default will be removed, with these requests in the last day:",
+                "- GET /orders: 1234 (called with API keys that are not named)",
+                "- GET /old: none",
+                "- GET /${BASE}/a: unknown",
+            ]
         );
-        let unknown = format_warning("default", &find_removed(&diff, None), false);
-        assert!(unknown.ends_with("unavailable):\n- GET /old\n- GET /orders"));
     }
 }

@@ -62,7 +62,7 @@ fn format_facts(details: &api::EndpointDetails) -> String {
 }
 
 fn format_callers(callers: &api::EndpointCallers) -> Option<String> {
-    if callers.keys.is_empty() && callers.is_complete {
+    if callers.keys.is_empty() && callers.approximations().is_empty() {
         return Some(format!("No API key has called it since {}.", callers.since));
     }
     let mut lines = vec![format!(
@@ -86,7 +86,7 @@ fn format_callers(callers: &api::EndpointCallers) -> Option<String> {
     if callers.keys.len() > MAX_LISTED_CALLERS {
         lines.push("`--output json` lists more.".into());
     }
-    lines.extend(callers.approximation());
+    lines.extend(callers.approximations());
     Some(lines.join("\n"))
 }
 

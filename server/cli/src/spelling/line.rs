@@ -77,12 +77,13 @@ fn find_command<'p>(program: &'p Command, line: &[OsString]) -> NamedCommand<'p>
     };
     // The innermost command's flags come last, and take precedence.
     let mut flags: Vec<&Arg> = program.get_arguments().collect();
-    let mut words = line.iter().enumerate().skip(1);
+    let mut words = line.iter().enumerate().skip(1).peekable();
     while let Some((index, word)) = words.next() {
         let word = word.to_string_lossy();
-        if word.starts_with('-') && word != "-" && word != "--" {
+        if is_flag(&word) {
             if takes_next_word(&word, &flags) {
-                words.next();
+                // The value of some flags is optional.
+                words.next_if(|(_, next)| !is_flag(&next.to_string_lossy()));
             }
             continue;
         }
@@ -98,6 +99,10 @@ fn find_command<'p>(program: &'p Command, line: &[OsString]) -> NamedCommand<'p>
         named.index = index;
     }
     named
+}
+
+fn is_flag(word: &str) -> bool {
+    word.starts_with('-') && word != "-" && word != "--"
 }
 
 /// Whether `word` ends with a flag whose value is the next word.

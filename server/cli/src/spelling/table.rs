@@ -9,7 +9,8 @@ pub struct CommandAliases {
 #[rustfmt::skip]
 pub const VERBS: &[CommandAliases] = &[
     CommandAliases { shown: &["list"], aliases: &["ls"] },
-    CommandAliases { shown: &["show", "status"], aliases: &["show", "status", "get", "describe"] },
+    // `list` stands for `show` where there is only one item, as with the licence.
+    CommandAliases { shown: &["show", "status"], aliases: &["show", "status", "get", "describe", "list"] },
     // `set` also creates, and prints the result, so `create` may stand for it. The reverse would
     // be wrong: a user who types `token set` means to change a token, and would get a second one.
     CommandAliases { shown: &["create", "add", "set", "install"], aliases: &["create", "add", "new"] },

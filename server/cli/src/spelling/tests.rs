@@ -173,6 +173,8 @@ fn a_bare_resource_lists_and_takes_the_flags_of_its_list() {
         ("rollout --fleet shop", "rollout"),
         ("rollouts --fleet shop", "rollout list"),
         ("event ls --kind list", "events"),
+        ("endpoints --unused --team orders", "endpoints list"),
+        ("license list", "license show"),
         ("stats --fleet shop show", "stats"),
     ] {
         assert_eq!(parser.resolve(line), expected, "{line}");

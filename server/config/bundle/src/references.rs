@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::{MANIFEST_KEY, is_secret_variable};
 
@@ -175,13 +175,7 @@ pub fn fill_in_defaults(document: &mut Value) {
     let Value::Object(defaults) = document[MANIFEST_KEY]["variables"].clone() else {
         return;
     };
-    let default = |reference: &VariableReference<'_>| {
-        if reference.kind == ReferenceKind::Secret || is_secret_variable(reference.name) {
-            return None;
-        }
-        let published = defaults.get(reference.name).and_then(Value::as_str);
-        published.or(reference.default).map(str::to_owned)
-    };
+    let default = |reference: &VariableReference<'_>| default_value(&defaults, reference);
     for_each_fillable(document, "", &mut |value, _| {
         let text = value.as_str().unwrap_or_default();
         let parsed = match parse_segments(text).as_slice() {
@@ -192,6 +186,27 @@ pub fn fill_in_defaults(document: &mut Value) {
         };
         *value = parsed.unwrap_or_else(|| fill_in_some(text, default).into());
     });
+}
+
+/// One of the document's strings, as [`fill_in_defaults`] would leave it.
+pub fn text_with_defaults(document: &Value, text: &str) -> String {
+    match &document[MANIFEST_KEY]["variables"] {
+        Value::Object(defaults) => {
+            fill_in_some(text, |reference| default_value(defaults, reference))
+        }
+        _ => text.to_owned(),
+    }
+}
+
+fn default_value(
+    defaults: &Map<String, Value>,
+    reference: &VariableReference<'_>,
+) -> Option<String> {
+    if reference.kind == ReferenceKind::Secret || is_secret_variable(reference.name) {
+        return None;
+    }
+    let published = defaults.get(reference.name).and_then(Value::as_str);
+    published.or(reference.default).map(str::to_owned)
 }
 
 /// Returns a text that has no references, and that a node resolves to `text`.

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::protection::{is_in_effect, is_on, requires_client_certificate};
+use crate::protection::{is_in_effect, is_on, listed_fields, requires_client_certificate};
 use crate::{NamespaceEffect, namespaces_of};
 
 const IP_FILTER: &str = "krakend-node/ip-filter";
@@ -15,7 +15,7 @@ pub fn is_access_check(name: &str, options: &Value) -> bool {
         // It only adjusts the checks beside it.
         "krakend-node/auth" => false,
         // A list of denied addresses admits everybody else.
-        IP_FILTER => is_on(options, "allow"),
+        IP_FILTER => is_on(options, "allow") && !lists_every_address(options),
         _ => NamespaceEffect::of(name) == NamespaceEffect::Access && is_in_effect(name, options),
     }
 }
@@ -32,4 +32,9 @@ pub fn service_access_checks(service: &Value) -> Vec<&'static str> {
         checks.push(IP_FILTER);
     }
     checks
+}
+
+fn lists_every_address(filter: &Value) -> bool {
+    let ranges = listed_fields(filter, "CIDR");
+    ranges.iter().any(|range| range.trim().ends_with("/0"))
 }

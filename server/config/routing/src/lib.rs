@@ -17,7 +17,7 @@ mod wildcards;
 
 pub use conflicts::{RouteConflict, RouteRegistry};
 pub use dead_ends::{DeadEnd, dead_ends};
-pub use pattern::{RoutePattern, has_placeholder};
+pub use pattern::{RoutePattern, has_placeholder, without_parameter_names};
 pub use pattern_index::RouteIndex;
 pub use route_builder::{BuiltRoute, RouteBuilder};
 pub use router::{RouteEntry, RouteLookup, Router, RoutingOptions};

@@ -1,5 +1,6 @@
 //! A route as the set of requests that it matches.
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
 
 use crate::{CATCH_ALL, EndpointKey};
@@ -49,6 +50,18 @@ impl<'k> Segment<'k> {
 /// Whether a node fills a value into this part of a path.
 pub fn has_placeholder(path: &str) -> bool {
     path.contains("${") || path.contains("{{")
+}
+
+/// Turns `/orders/{id}` into `/orders/{}`.
+pub fn without_parameter_names(path: &str) -> Cow<'_, str> {
+    if !path.contains(['{', ':']) {
+        return path.into();
+    }
+    let segments = path.split('/').map(|text| match Segment::parse(text) {
+        Parameter(prefix) => Cow::Owned(format!("{prefix}{{}}")),
+        Literal(_) | Rest => Cow::Borrowed(text),
+    });
+    Vec::from_iter(segments).join("/").into()
 }
 
 impl<'k> RoutePattern<'k> {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::{CatalogCommand, CatalogProgress, EndpointRecord, FleetTraffic};
 use crate::{
-    CATALOG_LEVEL, ClusterState, CountedEndpoint, Digest, FleetName, HOUR_MS, Millis,
-    NewEpochReason, VersionRecord,
+    CATALOG_LEVEL, ClusterState, CountedEndpoint, Digest, EndpointRoute, FleetName, HOUR_MS,
+    Millis, NewEpochReason, VersionRecord,
 };
 
 /// The endpoints of one command, which keeps applying it short.
@@ -42,9 +42,25 @@ impl ClusterState {
     /// backup.
     pub fn requests_known_since(&self, fleet: &FleetName) -> Option<Millis> {
         let since_ms = self.catalog_progress(fleet).requests_since_ms?;
+        Some(since_ms.max(self.last_restore_ms().unwrap_or(0)))
+    }
+
+    pub fn last_restore_ms(&self) -> Option<Millis> {
         let groups = self.lineage.iter();
         let restores = groups.filter(|group| group.cause == NewEpochReason::Restored);
-        restores.map(|group| group.ended_ms).chain([since_ms]).max()
+        restores.map(|group| group.ended_ms).max()
+    }
+
+    /// The stored last request of each route, which may have come under other names of its parameters.
+    pub fn stored_last_requests(&self, fleet: &FleetName) -> BTreeMap<EndpointRoute, Millis> {
+        let mut routes = BTreeMap::new();
+        for record in self.endpoints.of(fleet) {
+            if let Some(time_ms) = record.last_request_ms {
+                let last_ms = routes.entry(record.endpoint.route()).or_insert(time_ms);
+                *last_ms = time_ms.max(*last_ms);
+            }
+        }
+        routes
     }
 
     /// The oldest version on the way to the serving one that the catalogue lacks and can read.

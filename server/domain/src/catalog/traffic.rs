@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use crate::series::align_down;
 use crate::{
-    ClusterState, CountedEndpoint, EndpointSample, FleetName, HOUR_MS, MINUTE_MS, Millis,
-    OTHER_SERIES, PackedSeries, SeriesKind, TieredWindowKey, WindowTier,
+    ClusterState, CountedEndpoint, EndpointRoute, EndpointSample, FleetName, HOUR_MS, MINUTE_MS,
+    Millis, OTHER_SERIES, PackedSeries, SeriesKind, TieredWindowKey, WindowTier,
 };
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub struct EndpointTraffic {
 
 #[derive(Clone, Debug, Default)]
 pub struct FleetTraffic {
-    endpoints: BTreeMap<CountedEndpoint, EndpointTraffic>,
+    routes: BTreeMap<EndpointRoute, EndpointTraffic>,
     /// The start of the oldest window that was read.
     first_ms: Millis,
     /// The end of the last window in which some endpoints were summed as `(other)`.
@@ -35,7 +35,13 @@ struct ScannedWindow {
 
 impl FleetTraffic {
     pub fn of(&self, endpoint: &CountedEndpoint) -> EndpointTraffic {
-        self.endpoints.get(endpoint).copied().unwrap_or_default()
+        let traffic = self.routes.get(&endpoint.route());
+        traffic.copied().unwrap_or_default()
+    }
+
+    /// Whether some requests were summed as `(other)`, so that an endpoint may have more than it shows.
+    pub fn has_summed_endpoints(&self) -> bool {
+        self.summed_until_ms > 0
     }
 
     /// An endpoint without a request here has had none since this time.
@@ -51,8 +57,8 @@ impl FleetTraffic {
             self.summed_until_ms = self.summed_until_ms.max(window.end_ms);
             return;
         }
-        let endpoint = CountedEndpoint::new(series.second, series.first);
-        let traffic = self.endpoints.entry(endpoint).or_default();
+        let route = EndpointRoute::new(series.second, series.first);
+        let traffic = self.routes.entry(route).or_default();
         for (status, count) in series.counters() {
             if status >= u64::from(EndpointSample::BYTES_SENT) || count == 0 {
                 continue;

@@ -94,6 +94,12 @@ impl DayRange {
 }
 
 impl UsageCounts {
+    fn subtract(&mut self, other: Self) {
+        self.requests = self.requests.saturating_sub(other.requests);
+        self.errors = self.errors.saturating_sub(other.errors);
+        self.rejections = self.rejections.saturating_sub(other.rejections);
+    }
+
     pub fn add(&mut self, other: Self) {
         self.requests = self.requests.saturating_add(other.requests);
         self.errors = self.errors.saturating_add(other.errors);

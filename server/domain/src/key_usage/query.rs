@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::callers::CallerView;
 use super::{Day, DayRange, USAGE_SHARDS, UsageBlockKey, UsageCounts, UsageKind, UsageSlot};
-use crate::{ClusterState, CountedEndpoint, FleetName, Millis};
+use crate::{ClusterState, CountedEndpoint, EndpointRoute, FleetName, Millis};
 
 /// The sum over several days.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -102,23 +102,23 @@ impl ClusterState {
         activity
     }
 
-    /// The callers of each of these endpoints.
+    /// The callers of each of these endpoints, also under other names of its parameters.
     pub fn callers_of(
         &self,
         fleet: &FleetName,
         endpoints: &[CountedEndpoint],
         range: DayRange,
     ) -> BTreeMap<CountedEndpoint, CallerSummary<'_>> {
-        let summaries = endpoints.iter().cloned();
+        let routes = endpoints.iter().map(CountedEndpoint::route);
         let mut summaries =
-            BTreeMap::from_iter(summaries.map(|endpoint| (endpoint, CallerSummary::default())));
+            BTreeMap::from_iter(routes.map(|route| (route, CallerSummary::default())));
         let mut has_unattributed = false;
         for slot in slots(range) {
             let table = self.stored_callers(fleet, slot);
             has_unattributed |= table.unattributed > 0;
             for stored in table.endpoints {
-                let endpoint = CountedEndpoint::new(stored.method, stored.path);
-                let Some(summary) = summaries.get_mut(&endpoint) else {
+                let route = EndpointRoute::new(stored.method, stored.path);
+                let Some(summary) = summaries.get_mut(&route) else {
                     continue;
                 };
                 summary.unnamed = summary.unnamed.saturating_add(stored.unnamed);
@@ -127,27 +127,44 @@ impl ClusterState {
                 }
             }
         }
-        for summary in summaries.values_mut() {
+        let mut callers = BTreeMap::new();
+        for endpoint in endpoints {
+            let mut summary = summaries
+                .get(&endpoint.route())
+                .cloned()
+                .unwrap_or_default();
             summary.has_unattributed = has_unattributed;
+            callers.insert(endpoint.clone(), summary);
         }
-        summaries
+        callers
     }
 
-    /// One day's counts of each key at each endpoint, sorted by both.
+    /// One day's counts of each key at each endpoint, sorted by both. The endpoint is `None` for the
+    /// rest of a key's total.
     pub fn usage_by_endpoint(
         &self,
         fleet: &FleetName,
         day: Day,
-    ) -> BTreeMap<(&str, CountedEndpoint), UsageCounts> {
+    ) -> BTreeMap<(&str, Option<CountedEndpoint>), UsageCounts> {
         let mut rows = BTreeMap::new();
+        let mut unlisted = self.usage_by_key(fleet, day.last(1));
         for slot in slots(day.last(1)) {
             for stored in self.stored_callers(fleet, slot).endpoints {
                 let endpoint = CountedEndpoint::new(stored.method, stored.path);
                 for (name, counts) in stored.keys {
-                    rows.insert((name, endpoint.clone()), counts);
+                    rows.insert((name, Some(endpoint.clone())), counts);
+                    unlisted
+                        .entry(name)
+                        .and_modify(|rest| rest.subtract(counts));
                 }
             }
         }
+        unlisted.retain(|_, rest| rest.requests > 0);
+        rows.extend(
+            unlisted
+                .into_iter()
+                .map(|(name, rest)| ((name, None), rest)),
+        );
         rows
     }
 }

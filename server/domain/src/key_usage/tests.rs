@@ -124,6 +124,9 @@ fn with_100_000_keys_and_1_000_endpoints_the_totals_are_exact_and_a_rare_endpoin
     assert!(callers[&endpoint(0)].unnamed > 0);
     let rare = &callers[&endpoint(RARE_ENDPOINT)];
     assert_eq!((rare.keys.len(), rare.unnamed), (1, 0));
+    let rows = state.usage_by_endpoint(&fleet(), today.last);
+    let exported: u64 = rows.values().map(|counts| counts.requests).sum();
+    assert_eq!(exported, 4_000_001);
 }
 
 #[test]

@@ -8,12 +8,10 @@ use std::hash::BuildHasher as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use http::Response;
 use parking_lot::Mutex;
 use rustc_hash::{FxBuildHasher, FxHashMap};
 
 use super::{ApiKey, KeyDigest};
-use crate::monitoring::samples::RejectionReason;
 
 const SHARDS: usize = 32;
 /// Beyond this many counters in a shard, a key and an endpoint are counted apart, and not as a pair.
@@ -81,18 +79,6 @@ pub(crate) struct UsageCounters {
     shards: [Mutex<FxHashMap<CounterId, Counter>>; SHARDS],
     /// The shard at which the next report begins, so that busy ones do not starve the others.
     next_shard: AtomicUsize,
-}
-
-impl RequestOutcome {
-    pub fn of<B>(response: &Response<B>) -> Self {
-        if response.status().as_u16() < 400 {
-            return Self::Success;
-        }
-        match response.extensions().get::<RejectionReason>() {
-            Some(_) => Self::Rejection,
-            None => Self::Error,
-        }
-    }
 }
 
 impl UsageCounters {

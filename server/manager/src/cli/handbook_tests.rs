@@ -176,6 +176,7 @@ fn every_link_of_the_readme_leads_to_a_file_and_heading() {
             continue;
         }
         let (path, anchor) = dest_url.split_once('#').unwrap_or((&dest_url, ""));
+        let path = if path.is_empty() { "README.md" } else { path };
         assert!(root.join(path).exists(), "{dest_url}");
         if !anchor.is_empty() {
             let text = std::fs::read_to_string(root.join(path))

@@ -113,7 +113,7 @@ impl CliArguments {
 #[derive(Subcommand)]
 pub enum CliCommand {
     #[command(flatten)]
-    Online(krakend_cli::OperatorCommand),
+    Online(Box<krakend_cli::OperatorCommand>),
     /// Install, show or issue the licence
     #[command(subcommand)]
     License(LicenseCommand),
@@ -158,7 +158,7 @@ async fn run_async(command: CliCommand, options: &ClientOptions) -> anyhow::Resu
     let output = options.output;
     let client = || ApiClient::new(options);
     match command {
-        CliCommand::Online(command) => krakend_cli::run(command, options).await,
+        CliCommand::Online(command) => krakend_cli::run(*command, options).await,
         CliCommand::License(LicenseCommand::Issue(issue)) => issue.run(),
         CliCommand::License(LicenseCommand::NewKey(new_key)) => new_key.run(),
         CliCommand::License(LicenseCommand::Verify(verify)) if verify.is_offline() => {

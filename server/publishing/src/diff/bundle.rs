@@ -45,6 +45,7 @@ pub fn compare(old: &Value, new: &Value) -> Vec<ConfigurationChange> {
                 method: None,
                 endpoint: None,
                 protection: None,
+                requests: None,
                 callers: None,
                 details: vec![detail],
             });

@@ -1,9 +1,10 @@
 //! Reduces a document to what the catalogue shows of each endpoint.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use krakend_api::{EndpointBackend, EndpointProtection};
-use krakend_document::{backends, service_access_checks};
+use krakend_bundle::{has_reference, text_with_defaults};
+use krakend_document::{backends, endpoint_key, member, service_access_checks};
 use krakend_domain::{CountedEndpoint, Digest};
 use krakend_gateway::url_pattern_label;
 use serde_json::{Value, json};
@@ -22,11 +23,25 @@ pub struct EndpointDefinition {
     pub digest: Digest,
     pub protection: EndpointProtection,
     pub backends: Vec<EndpointBackend>,
-    /// Whether nodes count its requests under the path that the document has.
-    pub is_counted: bool,
+    /// A node may give the variable its own value, and then counts the requests under another path.
+    pub has_variable_path: bool,
+}
+
+/// The name under which a node counts an endpoint of this document, unless it has its own value for a variable.
+pub fn counted_endpoint(document: &Value, method: &str, path: &str) -> CountedEndpoint {
+    let filled = text_with_defaults(document, path);
+    let (path, _) = endpoint_key(&json!({"endpoint": filled}));
+    CountedEndpoint::new(method, &path)
 }
 
 pub fn endpoint_definitions(document: Value) -> EndpointDefinitions {
+    let mut variable_paths = BTreeSet::new();
+    let listed = member(&document, "endpoints").and_then(Value::as_array);
+    for (path, method) in listed.into_iter().flatten().map(endpoint_key) {
+        if has_reference(&path) {
+            variable_paths.insert(counted_endpoint(&document, &method, &path));
+        }
+    }
     let document = NormalizedDocument::with_defaults(document);
     let service_checks = service_access_checks(&document.root);
     let mut definitions = BTreeMap::new();
@@ -45,13 +60,14 @@ pub fn endpoint_definitions(document: Value) -> EndpointDefinitions {
                 hosts: hosts.into_iter().collect(),
             }
         });
+        let counted = CountedEndpoint::new(method, path);
         let definition = EndpointDefinition {
             digest,
             protection,
             backends: described.collect(),
-            is_counted: !krakend_bundle::has_reference(path),
+            has_variable_path: variable_paths.contains(&counted),
         };
-        definitions.insert(CountedEndpoint::new(method, path), definition);
+        definitions.insert(counted, definition);
     }
     definitions
 }
@@ -77,6 +93,11 @@ mod tests {
             (json!({"extra_config": keys}), json!({}), true),
             (json!({}), filter(true), false),
             (json!({}), filter(false), true),
+            (
+                json!({}),
+                json!({"krakend-node/ip-filter": {"CIDR": ["0.0.0.0/0"], "allow": true}}),
+                true,
+            ),
             (json!({"extra_config": filter(true)}), json!({}), false),
             (json!({"extra_config": filter(false)}), json!({}), true),
             (json!({"tls": {"enable_mtls": true}}), json!({}), false),
@@ -107,6 +128,26 @@ mod tests {
         };
         assert_eq!(digest("http://a", "old"), digest("http://a", "new"));
         assert_ne!(digest("http://a", "old"), digest("http://b", "old"));
+    }
+
+    #[test]
+    fn a_path_has_the_published_values_of_its_variables_and_is_marked() {
+        let endpoints = ["${BASE}/a", "/${VERSION:-v1}/b", "/${OWN}/c", "/d"]
+            .map(|path| json!({"endpoint": path}));
+        let document = json!({"@bundle": {"variables": {"BASE": "api"}}, "endpoints": endpoints});
+        let definitions = endpoint_definitions(document);
+        let marked = definitions
+            .iter()
+            .map(|(endpoint, definition)| (endpoint.path.as_str(), definition.has_variable_path));
+        assert_eq!(
+            Vec::from_iter(marked),
+            [
+                ("/${OWN}/c", true),
+                ("/api/a", true),
+                ("/d", false),
+                ("/v1/b", true)
+            ]
+        );
     }
 
     #[test]

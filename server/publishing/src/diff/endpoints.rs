@@ -38,6 +38,7 @@ pub fn compare(old: &Value, new: &Value) -> Vec<ConfigurationChange> {
             endpoint: Some(key.0.clone()),
             details,
             protection: new.get(key).or(old.get(key)).copied().map(protection_of),
+            requests: None,
             callers: None,
         });
     }

@@ -26,7 +26,9 @@ use serde_json::Value;
 
 pub use consequences::{Consequence, ConsequenceKind, FleetUsage, consequences};
 pub use declarable::declarable;
-pub use definitions::{EndpointDefinition, EndpointDefinitions, endpoint_definitions};
+pub use definitions::{
+    EndpointDefinition, EndpointDefinitions, counted_endpoint, endpoint_definitions,
+};
 pub use digests::{DocumentDigests, DocumentPart};
 pub use files::{file_diffs, list_lines};
 pub use impact::impact;
@@ -74,6 +76,7 @@ fn service_level_changes(old: &Value, new: &Value) -> Vec<ConfigurationChange> {
             endpoint: None,
             details: vec![leaf.format_values()],
             protection: None,
+            requests: None,
             callers: None,
         })
         .collect()

@@ -144,7 +144,7 @@ fn describe_endpoints(usage: &ApiKeyUsage, time: TimeContext) -> String {
     if usage.endpoints.len() > MAX_ENDPOINTS {
         note += &format!(" The busiest {MAX_ENDPOINTS} are shown.");
     }
-    if let Some(approximation) = usage.approximation() {
+    for approximation in usage.approximations() {
         note += &format!(" {approximation}");
     }
     note

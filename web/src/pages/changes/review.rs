@@ -14,7 +14,7 @@ use crate::ui::layout::PageHeader;
 use gloo_net::http::Method;
 use krakend_api::{
     Change, ChangeAction, ChangeKind, ChangeReview, ConfigurationChange, ConfigurationDiff,
-    Permission, PublicationStatus, RemovedEndpoint,
+    Permission, PublicationStatus,
 };
 use leptos::prelude::*;
 use serde_json::json;
@@ -174,10 +174,7 @@ fn content(review: &ChangeReview) -> AnyView {
     let warnings = warnings.map(
         |(lead, rest)| view! { <p class="cell story notice"><strong>{lead}</strong> " " {rest}</p> },
     );
-    let lines = diff
-        .changes
-        .iter()
-        .map(|change| change_line(change, &review.removed));
+    let lines = diff.changes.iter().map(change_line);
     view! {
         {warnings.collect_view()}
         <section class="compare" aria-labelledby="compare-title">
@@ -189,29 +186,18 @@ fn content(review: &ChangeReview) -> AnyView {
     .into_any()
 }
 
-fn change_line(change: &ConfigurationChange, removed: &[RemovedEndpoint]) -> AnyView {
+fn change_line(change: &ConfigurationChange) -> AnyView {
     let (sign, class, label) = match change.kind {
         ChangeKind::Added => ("+", "sign new", "added"),
         ChangeKind::Changed => ("~", "sign", "changed"),
         ChangeKind::Removed => ("\u{2212}", "sign old", "removed"),
     };
-    let traffic = removed.iter().find(|removed| {
-        change.method.as_ref() == Some(&removed.method)
-            && change.endpoint.as_ref() == Some(&removed.endpoint)
-    });
     let mut tags = Vec::new();
-    if let Some(removed) = traffic {
-        let class = if removed.requests > 0 {
-            "tag bad"
-        } else {
-            "tag"
-        };
+    if let Some(requests) = change.requests {
+        let class = if requests > 0 { "tag bad" } else { "tag" };
         tags.push((
             class,
-            format!(
-                "{} in the last 24 h",
-                format::count(removed.requests, "request")
-            ),
+            format!("{} in the last 24 h", format::count(requests, "request")),
         ));
     } else if let Some(protection) = &change.protection {
         if protection.access.is_empty() {

@@ -1,6 +1,6 @@
 //! Checks the draft as a gateway would, and shows the findings.
 
-use super::compare::{ChangeList, last_day_traffic, removes_endpoints};
+use super::compare::ChangeList;
 use super::draft::EditorDraft;
 use crate::data::api::{self, RequestError};
 use crate::data::store::AppStore;
@@ -208,7 +208,7 @@ pub fn FindingsPanel(store: AppStore, draft: EditorDraft) -> impl IntoView {
                 {list}
             </section>
             <super::publish::MessageField store />
-            <DraftChanges store draft parent=Signal::derive(move || store.with_fleet(|f| f.completed_version).or(draft.parent.get().map(|p| p.0))) />
+            <DraftChanges draft parent=Signal::derive(move || store.with_fleet(|f| f.completed_version).or(draft.parent.get().map(|p| p.0))) />
         </aside>
     }
 }
@@ -259,14 +259,8 @@ fn finding(
 
 /// Shows the structural diff between the version `parent` and the draft, if the manager can compute it.
 #[component]
-pub fn DraftChanges(
-    store: AppStore,
-    draft: EditorDraft,
-    parent: Signal<Option<u64>>,
-) -> impl IntoView {
+pub fn DraftChanges(draft: EditorDraft, parent: Signal<Option<u64>>) -> impl IntoView {
     let diff = RwSignal::new(None::<ConfigurationDiff>);
-    let has_removals = move || diff.with(|d| d.as_ref().is_some_and(removes_endpoints));
-    let served = last_day_traffic(store, Signal::derive(has_removals));
     Effect::new(move |_| {
         let passed = draft.check_result.with(|c| {
             c.as_ref()
@@ -293,7 +287,7 @@ pub fn DraftChanges(
             view! {
                 <section class="cell" aria-label=title.clone()>
                     <div class="cell-head"><h2>{title.clone()}</h2></div>
-                    <ChangeList changes=d.changes served />
+                    <ChangeList changes=d.changes />
                 </section>
             }
         })

@@ -2,22 +2,16 @@
 
 use super::VersionsPageState;
 use super::document::DocumentView;
-use crate::data::api;
 use crate::data::browser;
 use crate::data::resource;
-use crate::data::store::{AppStore, RemoteData};
+use crate::data::store::AppStore;
 use crate::pure::draft_review;
-use crate::pure::{clock, format, removed_endpoints, route};
+use crate::pure::{clock, format, route};
 use crate::ui::cell;
 use crate::ui::control::SegmentedControl;
 use crate::ui::diff::{SideBySideDiff, UnifiedDiff};
-use krakend_api::{
-    ChangeKind, ConfigurationChange, ConfigurationDiff, FileDiff, Statistics, VersionSummary,
-};
+use krakend_api::{ChangeKind, ConfigurationChange, ConfigurationDiff, FileDiff, VersionSummary};
 use leptos::prelude::*;
-
-/// The fleet's statistics for the last 24 hours, which show whether removed endpoints are still in use.
-pub type RecentTraffic = RwSignal<RemoteData<Statistics>>;
 
 /// Shows the structural changes, followed by a side-by-side or unified diff.
 #[component]
@@ -40,10 +34,6 @@ pub fn VersionDiff(store: AppStore, page: VersionsPageState) -> impl IntoView {
             _ => String::new(),
         }
     });
-    let served = last_day_traffic(
-        store,
-        Signal::derive(move || diff.with(|d| d.value.as_ref().is_some_and(removes_endpoints))),
-    );
     let choices = vec![
         ("side".to_owned(), "Side by side"),
         ("unified".to_owned(), "Unified"),
@@ -69,42 +59,10 @@ pub fn VersionDiff(store: AppStore, page: VersionsPageState) -> impl IntoView {
                     return view! { <DocumentView store page /> }.into_any();
                 }
                 let side_by_side = view_mode.get() == "side";
-                cell::remote(diff, move |d: &ConfigurationDiff| body(store, page, d, served, side_by_side)).into_any()
+                cell::remote(diff, move |d: &ConfigurationDiff| body(store, page, d, side_by_side)).into_any()
             }}
         </section>
     }
-}
-
-/// Whether the diff removes an endpoint.
-pub fn removes_endpoints(diff: &ConfigurationDiff) -> bool {
-    diff.endpoints_removed > 0
-}
-
-/// Polls the fleet's statistics for the last 24 hours while `enabled` is true.
-pub fn last_day_traffic(store: AppStore, enabled: Signal<bool>) -> RecentTraffic {
-    resource::polled(store, move || {
-        if enabled.get() {
-            last_day_url(&store.fleet_name.get())
-        } else {
-            String::new()
-        }
-    })
-}
-
-/// Describes the endpoints that a diff removes and their recent traffic, for the publish confirmation.
-pub async fn removal_warning(
-    fleet: &str,
-    diff: Option<&ConfigurationDiff>,
-) -> Option<(String, String)> {
-    let diff = diff.filter(|it| removes_endpoints(it))?;
-    let statistics = api::get::<Statistics>(&last_day_url(fleet)).await.ok();
-    removed_endpoints::warning(diff, statistics.as_ref())
-}
-
-/// Returns the URL of a fleet's statistics for the last 24 hours.
-fn last_day_url(fleet: &str) -> String {
-    let fleet = route::encode(fleet);
-    format!("/v1/statistics?fleet={fleet}&range_s=86400&step=24h&top=2000&consistency=stale")
 }
 
 fn counts(diff: &ConfigurationDiff) -> String {
@@ -136,7 +94,6 @@ fn body(
     store: AppStore,
     page: VersionsPageState,
     diff: &ConfigurationDiff,
-    served: RecentTraffic,
     side_by_side: bool,
 ) -> impl IntoView + use<> {
     let same = diff.changes.is_empty();
@@ -158,7 +115,7 @@ fn body(
     let consequences = Vec::from_iter(consequences);
     view! {
         {consequences}
-        <ChangeList changes=diff.changes.clone() served />
+        <ChangeList changes=diff.changes.clone() />
         {files}
         {same.then(|| view! { <p class="cell calm">"No differences"</p> })}
         {(!same && side_by_side).then(|| view! { <div class="diff-heads"><p>{head(page.baseline.get_untracked())}</p><p>{head(page.selected.get_untracked())}</p></div> })}
@@ -168,12 +125,7 @@ fn body(
 
 /// Lists structural changes, one per line, such as `~ GET /v1/orders/{id} timeout 2s, then 3s`.
 #[component]
-pub fn ChangeList(
-    changes: Vec<ConfigurationChange>,
-    /// The statistics from [`last_day_traffic`], used to show the request counts of removed endpoints.
-    #[prop(optional)]
-    served: Option<RecentTraffic>,
-) -> impl IntoView {
+pub fn ChangeList(changes: Vec<ConfigurationChange>) -> impl IntoView {
     let lines = changes
         .into_iter()
         .map(|change| {
@@ -189,7 +141,7 @@ pub fn ChangeList(
             let details = if change.details.is_empty() { label.to_owned() } else { change.details.join(", ") };
             // The font has no arrow glyph.
             let details = details.replace('\u{2192}', "to");
-            let requests = move || served?.with(|s| removed_endpoints::request_count(&change, s.value.as_ref()?)).map(|n| format!(", {} in the last 24 h", format::count(n, "request")));
+            let requests = change.requests.map(|requests| format!(", {} in the last 24 h", format::count(requests, "request")));
             view! { <li><span class=class aria-label=label>{sign}</span> <code>{subject}</code> <span>{details} {requests}</span></li> }
         })
         .collect_view();

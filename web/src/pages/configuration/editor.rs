@@ -5,6 +5,7 @@ use super::draft::EditorDraft;
 use super::form::EndpointForm;
 use super::origin::OriginNotice;
 use super::publish::PublishButton;
+use super::team_publish::{TeamPublishButton, own_team};
 use super::text_editor::DraftTextEditor;
 use super::{context, tabs};
 use crate::data::store::{AppStore, RemoteData};
@@ -51,12 +52,27 @@ pub fn EditorPage(store: AppStore) -> impl IntoView {
             }
         })
     };
-    let actions = view! {
-        <span class="head-note">{note}</span>
-        <ActionButton store label=Signal::derive(move || if draft.checking.get() { "Checking\u{2026}" } else { "Check" }.to_owned()) needs=Permission::Check testid="check" run=move || leptos::task::spawn_local(check::run(store, draft)) />
-        <PublishButton store draft />
-    }
-    .into_any();
+    let own_team = Memo::new(move |_| own_team(store, draft));
+    let buttons = move || {
+        if let Some(owner) = own_team.get() {
+            return view! { <TeamPublishButton store draft owner class="primary" testid="publish" /> }.into_any();
+        }
+        let check_label = Signal::derive(move || {
+            if draft.checking.get() {
+                "Checking\u{2026}"
+            } else {
+                "Check"
+            }
+            .to_owned()
+        });
+        let check = move || leptos::task::spawn_local(check::run(store, draft));
+        view! {
+            <ActionButton store label=check_label needs=Permission::Check testid="check" run=check />
+            <PublishButton store draft />
+        }
+        .into_any()
+    };
+    let actions = view! { <span class="head-note">{note}</span> {buttons} }.into_any();
     let shows_text = Memo::new(move |_| store.location.with(|it| it.page == PageRoute::Editor));
     // The text editor is loaded when it is first shown. It then stays mounted, so that it keeps its undo history.
     let needs_editor =

@@ -13,6 +13,7 @@ mod progress;
 mod publish;
 mod rollback;
 mod staged_rollout;
+mod team_publish;
 mod text_area;
 mod text_editor;
 mod version_list;

@@ -1,7 +1,7 @@
 //! The button and dialogs for publishing the draft.
 
 use super::check::{self, DraftChanges, problem_findings};
-use super::compare::{self, ChangeList};
+use super::compare::ChangeList;
 use super::draft::EditorDraft;
 use crate::data::api;
 use crate::data::browser;
@@ -9,7 +9,9 @@ use crate::data::drafts;
 use crate::data::navigation;
 use crate::data::reviewed_state::ReviewedState;
 use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt, RemoteData};
-use crate::pure::{clock, config_status, draft_review, format, policy, rollout, route};
+use crate::pure::{
+    clock, config_status, draft_review, format, policy, removed_endpoints, rollout, route,
+};
 use crate::ui::button::{ActionButton, confirm_with_options};
 use crate::ui::dialog::ModalDialog;
 use gloo_net::http::Method;
@@ -117,7 +119,9 @@ async fn check_and_confirm(store: AppStore, draft: EditorDraft) {
             )),
         ),
     };
-    let removed = compare::removal_warning(&store.fleet_name.get_untracked(), diff.as_ref()).await;
+    let removed = diff
+        .as_ref()
+        .and_then(|diff| removed_endpoints::warning(&diff.changes));
     let saved_policy = super::policy::fetch(store).await;
     let plan = describe_rollout(store, &saved_policy);
     let enforcement = saved_policy
@@ -261,7 +265,7 @@ fn ConflictDialog(store: AppStore, draft: EditorDraft) -> impl IntoView {
             <p><strong>{newer.author} " published " {name.clone()} ", " {when} "."</strong> " " {newer.message}</p>
             <ChangeList changes=problem.changes />
             <details><summary>"Line by line"</summary><pre class="quote">{problem.diff}</pre></details>
-            <DraftChanges store draft parent=number />
+            <DraftChanges draft parent=number />
             <div class="dialog-foot">
                 <button type="button" class="button" autofocus on:click=move |_| open.set(false)>"Back to my draft"</button>
                 <button type="button" class="button danger filled" data-testid="keep-mine" on:click=publish_anyway>"Replace " {name} " with mine\u{2026}"</button>

@@ -1,10 +1,10 @@
 //! Rolls back by publishing the content of an old version as a new version.
 
-use super::{VersionsPageState, compare, publish};
+use super::{VersionsPageState, publish};
 use crate::data::api;
 use crate::data::navigation;
 use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt};
-use crate::pure::{draft_review, route};
+use crate::pure::{draft_review, removed_endpoints, route};
 use crate::ui::button::{ActionButton, confirm};
 use gloo_net::http::Method;
 use krakend_api::{ConfigurationDiff, Permission, Published, RolloutPhase, VersionSummary};
@@ -135,7 +135,7 @@ pub async fn version_changes(fleet: &str, from: u64, to: u64) -> Vec<(String, St
         }
     };
     let mut lines = draft_review::consequence_lines(&diff);
-    lines.extend(compare::removal_warning(fleet, Some(&diff)).await);
+    lines.extend(removed_endpoints::warning(&diff.changes));
     lines.extend(draft_review::change_lines(&diff));
     lines
 }

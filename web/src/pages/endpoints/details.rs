@@ -168,7 +168,7 @@ fn callers(details: &EndpointDetails, time: TimeContext) -> SectionContent {
         rows.truncate(MAX_CALLERS);
         note += &format!(" The busiest {MAX_CALLERS} are shown.");
     }
-    if let Some(approximation) = callers.approximation() {
+    for approximation in callers.approximations() {
         note += &format!(" {approximation}");
     }
     SectionContent { rows, note }

@@ -29,7 +29,7 @@ pub async fn serve(State(api): State<Arc<ApiContext>>, uri: Uri, headers: Header
         return ApiError::not_found("there is no such path: /v1/openapi.json lists them")
             .into_response();
     }
-    if path.contains('.') && path != "index.html" {
+    if is_file(path) {
         return serve_asset(path, &headers);
     }
     let Some(page) = DASHBOARD.get_file("index.html") else {
@@ -43,6 +43,14 @@ pub async fn serve(State(api): State<Arc<ApiContext>>, uri: Uri, headers: Header
         headers.insert(header::CONTENT_SECURITY_POLICY, policy);
     }
     response
+}
+
+/// The path of a page may end in a user's name for something, such as `access/keys/acme.com`.
+fn is_file(path: &str) -> bool {
+    match path.split_once('/') {
+        Some((directory, _)) => directory == "assets",
+        None => path.contains('.') && path != "index.html",
+    }
 }
 
 /// The Content Security Policy of the dashboard's page. It allows connections to the other managers, so that the page can probe
@@ -132,6 +140,12 @@ fn file_response(name: &str, data: Bytes) -> Response {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_page_whose_name_has_a_dot_is_no_file() {
+        assert!(!is_file("access/keys/acme.com"));
+        assert!(is_file("assets/app-02c425fe22.js") && is_file("favicon.ico"));
+    }
 
     #[test]
     fn an_address_cannot_add_to_the_policy() {

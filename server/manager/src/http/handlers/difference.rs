@@ -1,6 +1,7 @@
 //! Handlers that diff a version against another version or a document, and export a version's document.
 
 mod comparison;
+mod removal_usage;
 
 use std::sync::Arc;
 

@@ -2,6 +2,7 @@
 
 use super::FormState;
 use crate::data::api;
+use crate::pages::configuration::team_publish::team_document;
 use crate::pure::{format, request_search, team};
 use crate::ui::form::{DialogSubmission, lines_field, text_field};
 use krakend_api::{TrialRequest, TrialResult};
@@ -45,7 +46,7 @@ pub fn trial_form(form: FormState, open: RwSignal<bool>, method: String, path: S
         });
         // The platform's document would get the team's serving endpoints in place of these.
         if let Some(owner) = untrack(|| form.owner(&path)) {
-            request["document"] = untrack(|| form.team_document(&owner)).into();
+            request["document"] = untrack(|| team_document(form.draft, &owner)).into();
             request["team"] = owner.name.into();
         }
         result.set(None);

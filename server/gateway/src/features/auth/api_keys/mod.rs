@@ -210,6 +210,16 @@ impl ApiKeyLayer {
     }
 }
 
+fn outcome_of(response: &Response<GatewayBody>) -> RequestOutcome {
+    if response.status().as_u16() < 400 {
+        return RequestOutcome::Success;
+    }
+    match response.extensions().get::<RejectionReason>() {
+        Some(_) => RequestOutcome::Rejection,
+        None => RequestOutcome::Error,
+    }
+}
+
 impl Responder for ApiKeyLayer {
     fn respond(&self, mut request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
         if self.yields_to_token(&mut request) {
@@ -235,7 +245,7 @@ impl Responder for ApiKeyLayer {
         request.credentials.configured_key = configured;
         request.credentials.accepted_roles = Some(self.roles.clone());
         let counted = self.next.respond(request).inspect(move |response| {
-            self.count(&key, now_ms, RequestOutcome::of(response));
+            self.count(&key, now_ms, outcome_of(response));
         });
         counted.boxed()
     }

@@ -101,6 +101,29 @@ pub fn known_since(state: &ClusterState, kind: UsageKind, range: DayRange) -> u6
     stored_ms.max(range.first.start_ms())
 }
 
+/// The last restore, if it may have lost requests since `since_ms`.
+fn restored_at(state: &ClusterState, since_ms: u64) -> Option<String> {
+    let restored_ms = state.last_restore_ms();
+    restored_ms
+        .filter(|time_ms| *time_ms > since_ms)
+        .map(rfc3339)
+}
+
+/// A name stays known for as long as it has usage.
+fn require_key(
+    state: &ClusterState,
+    fleet: &FleetName,
+    name: &str,
+    range: DayRange,
+) -> Result<KeyActivity, CommandError> {
+    let activity = state.key_activity(fleet, name, range);
+    let is_listed = state.access_list(fleet).keys_named(name).next().is_some();
+    if !is_listed && activity.days.is_empty() {
+        return Err(CommandError::NoSuchApiKey(name.into()));
+    }
+    Ok(activity)
+}
+
 pub fn to_api_counts(counts: UsageCounts) -> api::UsageCounts {
     api::UsageCounts {
         requests: counts.requests,
@@ -130,12 +153,8 @@ pub async fn show(
     require_fleet(&state, &fleet)?;
     let range = period.resolve(&state)?;
     let describe = move || {
-        let activity = state.key_activity(&fleet, &name, range);
-        let is_listed = state.access_list(&fleet).keys_named(&name).next().is_some();
-        if !is_listed && activity.days.is_empty() {
-            return Err(CommandError::NoSuchApiKey(name));
-        }
-        Ok(describe_activity(&state, name, range, activity))
+        let activity = require_key(&state, &fleet, &name, range);
+        activity.map(|activity| describe_activity(&state, name, range, activity))
     };
     Ok(json_response(&view, STATISTICS_QUEUE.run(describe).await??))
 }
@@ -146,6 +165,7 @@ fn describe_activity(
     range: DayRange,
     activity: KeyActivity,
 ) -> api::ApiKeyUsage {
+    let since_ms = known_since(state, UsageKind::Totals, range);
     let endpoints_since_ms = known_since(state, UsageKind::Callers, range);
     let mut totals = UsageCounts::default();
     let mut unlisted_requests = 0_u64;
@@ -176,11 +196,12 @@ fn describe_activity(
     api::ApiKeyUsage {
         name,
         totals: to_api_counts(totals),
-        since: rfc3339(known_since(state, UsageKind::Totals, range)),
+        since: rfc3339(since_ms),
         days,
         endpoints_since: rfc3339(endpoints_since_ms),
         endpoints,
         unlisted_requests,
+        restored_at: restored_at(state, since_ms),
     }
 }
 
@@ -196,7 +217,7 @@ pub fn describe_callers(
         return described;
     }
     let range = Day::of(group_time_ms(state)).last(UsageKind::Callers.retention_days());
-    let since = rfc3339(known_since(state, UsageKind::Callers, range));
+    let since_ms = known_since(state, UsageKind::Callers, range);
     for (endpoint, summary) in state.callers_of(fleet, endpoints, range) {
         let mut busiest = Vec::from_iter(&summary.keys);
         busiest.sort_by_key(|(_, usage)| Reverse(usage.counts.requests));
@@ -209,11 +230,12 @@ pub fn describe_callers(
                 last_day: usage.last_day.to_string(),
             });
         let callers = api::EndpointCallers {
-            since: since.clone(),
+            since: rfc3339(since_ms),
             keys: keys.collect(),
             key_count: summary.keys.len() as u64,
             unnamed_requests: summary.unnamed,
             is_complete: summary.unnamed == 0 && !summary.has_unattributed,
+            restored_at: restored_at(state, since_ms),
         };
         described.insert(endpoint, callers);
     }
@@ -225,7 +247,7 @@ pub fn describe_callers(
 pub struct ExportQuery {
     /// Only export the keys with this name
     name: Option<String>,
-    /// With `endpoint`, each key has a row for each endpoint that it called
+    /// With `endpoint`, each key has a row for each endpoint that it called, and an empty one for its other requests
     #[serde(default)]
     #[param(inline)]
     by: ExportDetail,
@@ -252,7 +274,10 @@ enum ExportDetail {
     responses(
         (
             status = 200, body = String, content_type = "text/csv", description = "Oldest day first",
-            headers(("X-Usage-Since" = String, description = "The start of the rows, which is later than the period's if the history is shorter.")),
+            headers(
+                ("X-Usage-Since" = String, description = "The start of the rows, which is later than the period's if the history is shorter."),
+                ("X-Usage-Restored-At" = String, description = "The last restore since then, if any. The requests between its backup and this time are missing."),
+            ),
         ),
         (status = 409),
     ),
@@ -268,6 +293,13 @@ pub async fn export(
     let state = view.state.clone();
     require_fleet(&state, &fleet)?;
     let range = period.resolve(&state)?;
+    if let Some(name) = query.name.clone() {
+        let state = state.clone();
+        let fleet = fleet.clone();
+        STATISTICS_QUEUE
+            .run(move || require_key(&state, &fleet, &name, range))
+            .await??;
+    }
     let (kind, columns) = match query.by {
         ExportDetail::Key => (UsageKind::Totals, "day,key,requests,errors,rejections\r\n"),
         ExportDetail::Endpoint => (
@@ -279,17 +311,19 @@ pub async fn export(
         "attachment; filename=\"api-key-usage-{fleet}-{}.csv\"",
         range.last
     );
+    let since_ms = known_since(&state, kind, range);
+    let restore = restored_at(&state, since_ms).map(|time| [(api::USAGE_RESTORE_HEADER, time)]);
     let headers = [
         (header::CONTENT_TYPE, "text/csv; charset=utf-8".to_owned()),
         (header::CONTENT_DISPOSITION, file_name),
         (
             header::HeaderName::from_static(api::USAGE_SINCE_HEADER),
-            rfc3339(known_since(&state, kind, range)),
+            rfc3339(since_ms),
         ),
     ];
     let rows = async_stream::stream! {
         yield Ok(Bytes::from_static(columns.as_bytes()));
-        for day in range.days() {
+        for day in range.days().filter(|day| *day >= Day::of(since_ms)) {
             let state = state.clone();
             let fleet = fleet.clone();
             let query = query.clone();
@@ -297,7 +331,13 @@ pub async fn export(
             yield rows.await.map(Bytes::from);
         }
     };
-    Ok((freshness_headers(&view), headers, Body::from_stream(rows)).into_response())
+    Ok((
+        freshness_headers(&view),
+        headers,
+        restore,
+        Body::from_stream(rows),
+    )
+        .into_response())
 }
 
 impl ExportQuery {
@@ -309,11 +349,15 @@ impl ExportQuery {
                 return;
             }
             let mut cells = vec![date.clone(), csv::text_cell(name)];
-            if let Some(endpoint) = endpoint {
-                cells.extend([
+            match endpoint {
+                Some(endpoint) => cells.extend([
                     csv::text_cell(&endpoint.method),
                     csv::text_cell(&endpoint.path),
-                ]);
+                ]),
+                None if self.by == ExportDetail::Endpoint => {
+                    cells.extend([String::new(), String::new()])
+                }
+                None => {}
             }
             cells.extend(
                 [counts.requests, counts.errors, counts.rejections].map(|count| count.to_string()),
@@ -327,7 +371,7 @@ impl ExportQuery {
             }
         } else {
             for ((name, endpoint), counts) in state.usage_by_endpoint(fleet, day) {
-                add_row(name, Some(&endpoint), counts);
+                add_row(name, endpoint.as_ref(), counts);
             }
         }
         text

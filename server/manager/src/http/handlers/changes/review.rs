@@ -16,7 +16,7 @@ use crate::{
     http::{
         ApiContext,
         auth::caller::ApiCaller,
-        handlers::{difference::DiffRequest, statistics::daily_requests, teams::TOPICS},
+        handlers::{difference::DiffRequest, teams::TOPICS},
         openapi::common,
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
@@ -62,28 +62,6 @@ pub async fn show(
         context.map(usize::from),
     )
     .await?;
-    let mut removed = Vec::new();
-    for difference in diff.iter().flat_map(|diff| &diff.changes) {
-        if difference.kind == api::ChangeKind::Removed
-            && change.status.is_pending()
-            && let (Some(method), Some(endpoint)) = (&difference.method, &difference.endpoint)
-        {
-            removed.push(api::RemovedEndpoint {
-                method: method.clone(),
-                endpoint: endpoint.clone(),
-                requests: 0,
-                callers: difference.callers.clone(),
-            });
-        }
-    }
-    if !removed.is_empty() {
-        let counts = daily_requests(view.state.clone(), fleet.clone()).await?;
-        for entry in &mut removed {
-            let key = (entry.endpoint.clone(), entry.method.clone());
-            entry.requests = counts.get(&key).copied().unwrap_or(0);
-        }
-        removed.sort_by_key(|entry| std::cmp::Reverse(entry.requests));
-    }
     let approver = view.state.submitter(&fleet, Some(caller.id), None);
     let approval = view.state.ensure_may_approve(&fleet, change, &approver);
     let change = find_change(&view.state, &fleet, id)?;
@@ -92,7 +70,6 @@ pub async fn show(
         api::ChangeReview {
             change,
             diff,
-            removed,
             approval_refusal: approval.err().map(|refusal| refusal.to_string()),
         },
     ))

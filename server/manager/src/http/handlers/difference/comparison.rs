@@ -5,11 +5,11 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use krakend_api as api;
 use krakend_bundle::FileRef;
-use krakend_domain::{ClusterState, CountedEndpoint, FleetName};
+use krakend_domain::{ClusterState, FleetName};
 use krakend_teams::TeamEndpoints;
 use serde_json::Value;
 
-use super::version;
+use super::{removal_usage::RemovalUsage, version};
 use crate::{
     clock,
     diff::{self, NormalizedDocument},
@@ -17,15 +17,12 @@ use crate::{
     http::{
         ApiContext,
         auth::{caller::ApiCaller, permission::Permission},
-        handlers::{access::usage::describe_callers, configuration},
+        handlers::configuration,
         problem::ApiError,
     },
     publishing::{FleetComposer, certificates::certificate_warnings},
     settings::ManagerConfig,
 };
-
-/// The endpoint's own page has the other callers.
-const MAX_NAMED_CALLERS: usize = 20;
 
 /// Two documents to compare, and how much of them the caller may see.
 pub struct DiffRequest {
@@ -154,9 +151,13 @@ impl DiffRequest {
         }
         let mut difference = diff::structural(&old, &new);
         diff::list_lines(&mut difference.changes, &files);
-        if self.to.is_none() && self.shows_api_keys {
-            self.add_callers(&mut difference.changes);
-        }
+        let is_ahead = self.to.is_none() || self.from == self.state.serving_version(&self.fleet);
+        let removals = RemovalUsage {
+            state: &self.state,
+            fleet: &self.fleet,
+            names_callers: is_ahead && self.shows_api_keys,
+        };
+        removals.add_to(&mut difference.changes, &old, &new);
         let new_name = match (self.to, &self.to_fleet) {
             (None, _) => "the document".into(),
             (Some(number), None) => format!("v{number}"),
@@ -190,16 +191,6 @@ impl DiffRequest {
                 declarable
             },
         })
-    }
-
-    /// Names the API keys that still call each removed endpoint.
-    fn add_callers(&self, changes: &mut [api::ConfigurationChange]) {
-        let removed = Vec::from_iter(changes.iter().filter_map(removed_endpoint));
-        let mut callers = describe_callers(&self.state, &self.fleet, &removed, MAX_NAMED_CALLERS);
-        for change in changes {
-            change.callers =
-                removed_endpoint(change).and_then(|endpoint| callers.remove(&endpoint));
-        }
     }
 
     fn consequences(
@@ -240,16 +231,6 @@ impl DiffRequest {
             text
         })
     }
-}
-
-fn removed_endpoint(change: &api::ConfigurationChange) -> Option<CountedEndpoint> {
-    if change.kind != api::ChangeKind::Removed {
-        return None;
-    }
-    Some(CountedEndpoint::new(
-        change.method.as_ref()?,
-        change.endpoint.as_ref()?,
-    ))
 }
 
 fn parse(text: &[u8]) -> Result<Value, ApiError> {

@@ -6,8 +6,8 @@ use std::time::Instant;
 
 use krakend_api as api;
 use krakend_domain::{
-    ClusterState, CountedEndpoint, DAY_MS, Digest, EndpointRecord, EndpointRevision, FleetName,
-    FleetTraffic, Millis, RevisionKind,
+    ClusterState, CountedEndpoint, DAY_MS, Digest, EndpointRecord, EndpointRevision, EndpointRoute,
+    FleetName, FleetTraffic, Millis, RevisionKind,
 };
 use parking_lot::Mutex;
 
@@ -40,6 +40,7 @@ pub struct FleetCatalog<'a> {
     pub fleet: &'a FleetName,
     pub definitions: Arc<EndpointDefinitions>,
     traffic: Arc<FleetTraffic>,
+    stored_last_requests: BTreeMap<EndpointRoute, Millis>,
 }
 
 impl<'a> FleetCatalog<'a> {
@@ -85,6 +86,7 @@ impl<'a> FleetCatalog<'a> {
             fleet,
             definitions: current.definitions,
             traffic: current.traffic,
+            stored_last_requests: state.stored_last_requests(fleet),
         })
     }
 
@@ -105,7 +107,7 @@ impl<'a> FleetCatalog<'a> {
             errors: traffic.errors,
             last_request_ms: traffic
                 .last_ms
-                .max(record.and_then(|record| record.last_request_ms)),
+                .max(self.stored_last_requests.get(&endpoint.route()).copied()),
         }
     }
 }
@@ -145,7 +147,7 @@ impl<'a> CatalogEntry<'a> {
 
     pub fn is_counted(&self) -> bool {
         self.definition
-            .is_none_or(|definition| definition.is_counted)
+            .is_none_or(|definition| !definition.has_variable_path)
     }
 
     pub fn revisions(&self) -> &'a [EndpointRevision] {

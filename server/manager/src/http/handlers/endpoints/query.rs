@@ -93,6 +93,16 @@ fn is_same_host(own: &str, wanted: &str) -> bool {
     let address = host_name(own);
     let without_user = address.rsplit('@').next().unwrap_or(address);
     let wanted = host_name(wanted.trim());
+    let default_port = if own.starts_with("https://") {
+        ":443"
+    } else {
+        ":80"
+    };
+    if let Some(name) = wanted.strip_suffix(default_port)
+        && name.eq_ignore_ascii_case(without_user)
+    {
+        return true;
+    }
     let Some((start, rest)) = without_user.split_at_checked(wanted.len()) else {
         return false;
     };
@@ -153,6 +163,8 @@ mod tests {
             );
         }
         assert!(!is_same_host("http://orders-db:8080", "orders"));
+        assert!(is_same_host("https://orders", "orders:443"));
+        assert!(!is_same_host("https://orders", "orders:80"));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 pub mod live_statistics;
 mod params;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use axum::{
     extract::{Query, State},
@@ -85,22 +85,6 @@ pub async fn query(
         }
     };
     Ok(json_response(&view, body))
-}
-
-/// The last day's requests of each endpoint, by path and method.
-pub async fn daily_requests(
-    state: ClusterState,
-    fleet: FleetName,
-) -> Result<BTreeMap<(String, String), u64>, ApiError> {
-    let mut query = parse_query(StatisticsParams::last_day(&fleet), &state, clock::now_ms())?;
-    query.fit_to_retention(&state, false).map_err(bad_range)?;
-    let result = STATISTICS_QUEUE
-        .run(move || query_statistics(&state, &query))
-        .await?;
-    let rows = result.endpoints.into_iter();
-    Ok(rows
-        .map(|row| ((row.first, row.second), totals(&row.merged).requests))
-        .collect())
 }
 
 /// The fleet's request rate, error rate and latency, from each node's newest sample.

@@ -61,14 +61,6 @@ fn order_schema() -> Object {
 }
 
 impl StatisticsParams {
-    pub(super) fn last_day(fleet: &FleetName) -> Self {
-        Self {
-            fleet: Some(fleet.to_string()),
-            range_s: Some(86_400),
-            ..Self::default()
-        }
-    }
-
     /// If the query names a node but no fleet, fills in that node's fleet.
     pub(super) fn infer_fleet(&mut self, state: &ClusterState) {
         let Some(id) = self.node.map(NodeId).filter(|_| self.fleet.is_none()) else {

@@ -1,0 +1,107 @@
+//! Publishes one team's part of the draft, because the platform's publication ignores it.
+
+use super::draft::EditorDraft;
+use super::publish::message;
+use crate::data::api::{self, RequestError};
+use crate::data::store::{AppStore, ConfirmPrompt, LoginState};
+use crate::pages::teams::team_path;
+use crate::pure::{draft_review, json_edit, requirement::Requirement, route, team};
+use crate::ui::button::{ActionButton, confirm_with_options};
+use gloo_net::http::Method;
+use krakend_api::{ConfigurationDiff, Permission, Team, TeamEndpoints};
+use leptos::prelude::*;
+use leptos::task::spawn_local;
+
+/// The team's endpoints in the draft, as a document. It is empty while the draft is not valid JSON.
+pub fn team_document(draft: EditorDraft, owner: &Team) -> String {
+    let Ok(document) = json_edit::parse(&draft.text.read()) else {
+        return String::new();
+    };
+    format!("{:#}", team::own_document(&document, &owner.grant))
+}
+
+/// The user's team, if that is the only owner for which they may publish.
+pub fn own_team(store: AppStore, draft: EditorDraft) -> Option<Team> {
+    let login = store.login.read();
+    let LoginState::SignedIn(session) = &*login else {
+        return None;
+    };
+    let name = session.only_team(Permission::Publish, &store.fleet_name.read())?;
+    draft
+        .teams
+        .read()
+        .iter()
+        .find(|team| team.name == name)
+        .cloned()
+}
+
+#[component]
+pub fn TeamPublishButton(
+    store: AppStore,
+    draft: EditorDraft,
+    owner: Team,
+    class: &'static str,
+    testid: &'static str,
+) -> impl IntoView {
+    let label = format!("Publish for {}", owner.name);
+    let needs = Requirement::for_owner(Permission::Publish, Some(&owner.name));
+    let run = move || {
+        let owner = owner.clone();
+        spawn_local(async move {
+            match review(store, draft, &owner).await {
+                Ok((prompt, choices)) => confirm_with_options(store, prompt, choices),
+                Err(failure) => store.show_toast(failure.message(), true),
+            }
+        });
+    };
+    view! { <ActionButton store label needs class testid run /> }
+}
+
+/// Returns the prompt, and the declarations that it offers.
+async fn review(
+    store: AppStore,
+    draft: EditorDraft,
+    owner: &Team,
+) -> Result<(ConfirmPrompt, Vec<(String, String)>), RequestError> {
+    let name = &owner.name;
+    let document = untrack(|| team_document(draft, owner));
+    let source = untrack(|| draft.source_version()).unwrap_or_default();
+    let publish_path = team_path(store, name, "/publications");
+    let diff_url = route::build_url(&untrack(|| store.fleet_path("diff")), &[("team", name)]);
+    let newest_url = team_path(store, name, "/endpoints");
+    let source_url = route::build_url(&newest_url, &[("version", &source.to_string())]);
+    let diff: ConfigurationDiff =
+        api::parse(&api::write(Method::POST, &diff_url, Some(&document), &[]).await?)?;
+    let started_from: TeamEndpoints = api::get(&source_url).await?;
+    // The prompt names what is overwritten. The base guards against any change after the prompt.
+    let TeamEndpoints { base, pending, .. } = api::get(&newest_url).await?;
+    let is_outdated = base != started_from.base;
+    let mut consequences = draft_review::team_lines(&diff);
+    if is_outdated {
+        consequences.insert(0, draft_review::outdated_team_source(source, pending));
+    }
+    let removes = (diff.endpoints_removed > 0).to_string();
+    let message = message();
+    let publish = move || {
+        let expect = store.checked_options.get_untracked().join(",");
+        let query = [
+            ("message", &*message),
+            ("base", &base),
+            ("confirm_removals", &removes),
+            ("expect", &expect),
+        ];
+        let url = route::build_url(&publish_path, &query);
+        let outcome = "Submitted. The Changes tab shows the outcome.".to_owned();
+        api::write_action(Method::POST, url, Some(document.clone()), outcome)()
+    };
+    let prompt = ConfirmPrompt {
+        title: format!("Publish the endpoints of {name}?"),
+        consequences,
+        required_input: None,
+        cancel_label: "Cancel".to_owned(),
+        confirm_label: "Publish".to_owned(),
+        dangerous: is_outdated || draft_review::takes_away(&diff),
+        run: std::sync::Arc::new(publish),
+    };
+    Ok((prompt, draft_review::declaration_choices(&diff, false)))
+}
