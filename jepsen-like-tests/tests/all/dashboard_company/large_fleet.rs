@@ -12,7 +12,7 @@ const ESCAPE: &str = "\u{e00c}";
 async fn ten_thousand_endpoints_are_sorted_paged_and_searched() -> Result<()> {
     in_browser("large-fleet", async |page| {
         let endpoints = (0..10_000).map(|number| {
-            let backend = json!({"host": [format!("http://127.0.0.1:{}", 1 + number % 9)], "url_pattern": "/"});
+            let backend = json!({"host": [format!("http://127.0.0.1:{}", 9001 + number % 9)], "url_pattern": "/"});
             json!({"endpoint": format!("/service-{:03}/resource-{number:04}", number / 50), "backend": [backend]})
         });
         let document = json!({"version": 3, "endpoints": Value::from_iter(endpoints)});

@@ -182,18 +182,23 @@ async fn respond_to_an_outage(page: &CompanyPage<'_>) -> Result<()> {
     )?;
     page.group.set_outage(true);
     let host = page.group.failing_host().to_string();
-    page.wait_for_output("incidents --fleet production", "critical")
+    page.wait_for_output("incidents --fleet production", "responded with 503")
         .await?;
     page.first_visit("on-call").await?;
-    let incident = (PAGE, "Open the incident");
+    let incidents = (SIDEBAR, "Incidents");
+    let incident = ("[data-testid=incidents]", "responded with 503");
     page.reach(
-        &[incident],
+        &[incidents, incident],
         "[data-testid=details]",
         &format!("{host}.*responded with 503"),
     )
     .await?;
     page.reach(
-        &[incident, (PAGE, "Acknowledge")],
+        &[
+            incidents,
+            incident,
+            ("[data-testid=details]", "Acknowledge"),
+        ],
         "[data-testid=details]",
         "on-call",
     )
