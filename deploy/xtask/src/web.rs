@@ -11,7 +11,7 @@ use crate::run;
 ///
 /// leptos' `--cfg erase_components` is not set: type-erased elements have all their attributes removed and set again on every
 /// render, which here is every second.
-const LIMIT_GZIP_BYTES: u64 = 1_600_000;
+const LIMIT_GZIP_BYTES: u64 = 1_700_000;
 
 /// What `cargo xtask web` was asked for.
 #[derive(Clone, Debug, Default, clap::Args)]

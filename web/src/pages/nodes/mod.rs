@@ -85,7 +85,7 @@ pub fn NodesPage(store: AppStore) -> impl IntoView {
     });
     let actions = view! {
         <TimeRangePicker store />
-        <ActionButton store label="Drain\u{2026}" needs=Permission::Operate class="drain" testid="drain-nodes" run=move || draining.set(true) />
+        <ActionButton store label="Drain\u{2026}" needs=Permission::Operate testid="drain-nodes" run=move || draining.set(true) />
         <ActionButton store label="Add node" needs=Permission::Administer class="primary add" testid="add-node" run=move || adding.set(true) />
     }
     .into_any();
