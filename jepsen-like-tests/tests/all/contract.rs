@@ -365,6 +365,7 @@ async fn responses_have_an_etag_exactly_where_openapi_documents_one() -> Result<
         }
         let path = match path.as_str() {
             "/v1/events" => "/v1/events?history=true",
+            "/v1/fleets/default/endpoint" => "/v1/fleets/default/endpoint?endpoint=/a",
             // The remaining path parameters need a node, and this group has none.
             path if path.contains('{') => continue,
             path => path,

@@ -124,7 +124,7 @@ fn LoginFooter() -> impl IntoView {
     let ready = RwSignal::new(None::<Result<bool, RequestError>>);
     spawn_local(async move { ready.set(Some(api::ready().await)) });
     view! {
-        <footer class="login-foot" role="status">
+        <div class="login-foot" role="status">
             {move || match ready.get() {
                 None => ().into_any(),
                 Some(Err(_)) => view! { <MarkIcon mark=StatusMark::Reconnecting /> <span>{browser::host()} " is not responding"</span> }.into_any(),
@@ -136,7 +136,7 @@ fn LoginFooter() -> impl IntoView {
             <span class="grow"></span>
             <ThemeButton />
             <span>{env!("CARGO_PKG_VERSION")}</span>
-        </footer>
+        </div>
     }
 }
 

@@ -72,7 +72,7 @@ fn body(store: AppStore, node: &Node) -> impl IntoView + use<> {
         |g: Option<u64>| g.map_or_else(row::no_data, |g| format::integer(g).into_any());
     view! {
         <table class="table dense plain">
-            <thead><tr><th></th><th class="number" scope="col">"Version"</th><th class="number" scope="col">"Generation"</th><th class="number" scope="col">"Digest"</th></tr></thead>
+            <thead><tr><th scope="col">"State"</th><th class="number" scope="col">"Version"</th><th class="number" scope="col">"Generation"</th><th class="number" scope="col">"Digest"</th></tr></thead>
             <tbody>
                 <tr><td>"Desired"</td><td class="number">{version_link(node.desired_version)}</td><td class="number">{generation(desired_generation)}</td><td class="number">{digest(desired_digest)}</td></tr>
                 <tr><td>"Applied"</td><td class="number">{version_link(node.applied_version)}</td><td class="number">{generation(node.applied_generation)}</td><td class="number">{digest(node.applied_digest.clone())}</td></tr>
