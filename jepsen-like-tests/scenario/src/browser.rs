@@ -243,10 +243,11 @@ impl Browser {
     /// No such download completes within `timeout`.
     pub async fn wait_for_download(&self, suffix: &str, timeout: Duration) -> Result<PathBuf> {
         until(&format!("*{suffix} is saved"), timeout, || async {
-            // A download gets its final name only when it is complete.
+            // Chromium reserves the final name with an empty file, and then renames the complete download to it.
             for entry in std::fs::read_dir(&self.downloads)? {
                 let file = entry?.path();
-                if file.to_string_lossy().ends_with(suffix) {
+                let has_content = file.metadata().is_ok_and(|metadata| metadata.len() > 0);
+                if has_content && file.to_string_lossy().ends_with(suffix) {
                     return Ok(PollResult::Ready(file));
                 }
             }
