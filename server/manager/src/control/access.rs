@@ -1,17 +1,18 @@
 //! Stores the usage of API keys, and decides which fleets may go on serving keys or shared limits on KrakenD CE.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use krakend_domain::{ACCESS_LEVEL, AccessChange, ClusterState, Command, FleetName, GatewayKind};
+use krakend_raft::ProposeError;
 
 use crate::{
     clock,
     nodes::{NodeServiceContext, access_command, expire_confirmations, unenforced_features},
-    propose::PROPOSE_TIMEOUT,
+    propose::{PROPOSE_TIMEOUT, propose},
 };
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -19,6 +20,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// Runs until the manager stops.
 pub async fn maintain_access(context: Arc<NodeServiceContext>) -> anyhow::Result<()> {
     let mut needing = BTreeMap::new();
+    let mut unwritten = VecDeque::new();
     loop {
         tokio::select! {
             () = tokio::time::sleep(INTERVAL) => {}
@@ -26,16 +28,18 @@ pub async fn maintain_access(context: Arc<NodeServiceContext>) -> anyhow::Result
         }
         let view = context.group.stale();
         expire_confirmations(&context, &view.state, clock::group_time_ms(&view.state));
-        let mut commands = context
-            .sessions
-            .access
-            .take_usage(&view.state, clock::group_time_ms(&view.state));
-        if !context.group.leadership().borrow().is_me
-            || view.state.meta().feature_level < ACCESS_LEVEL
-        {
+        if unwritten.is_empty() {
+            let now = clock::group_time_ms(&view.state);
+            unwritten.extend(context.sessions.access.take_usage(&view.state, now));
+        }
+        if view.state.meta().feature_level < ACCESS_LEVEL {
+            unwritten.clear();
             continue;
         }
-        commands.extend(plan_edition_rules(&context, &view.state, &mut needing).await);
+        let mut commands = Vec::new();
+        if context.group.leadership().borrow().is_me {
+            commands = plan_edition_rules(&context, &view.state, &mut needing).await;
+        }
         let term = view.term;
         drop(view);
         for command in commands {
@@ -45,9 +49,29 @@ pub async fn maintain_access(context: Arc<NodeServiceContext>) -> anyhow::Result
                 .propose_as_leader(term, command, deadline)
                 .await
             {
-                tracing::debug!("cannot record the usage of API keys: {error}");
+                tracing::debug!("cannot end a fleet's permission for KrakenD CE: {error}");
                 break;
             }
+        }
+        // A former leader forwards what it has collected.
+        write_usage(&mut unwritten, |command| propose(&context.group, command)).await;
+    }
+}
+
+/// Leaves in `unwritten` what can be tried again without being counted twice.
+async fn write_usage<C: Clone, T, F>(unwritten: &mut VecDeque<C>, propose: impl Fn(C) -> F)
+where
+    F: Future<Output = Result<T, ProposeError>>,
+{
+    use ProposeError::{ClockOff, NoLeader, NotBegun, ReadOnly};
+    while let Some(command) = unwritten.pop_front() {
+        match propose(command.clone()).await {
+            Ok(_) => {}
+            Err(NoLeader | NotBegun | ClockOff { .. } | ReadOnly { .. }) => {
+                unwritten.push_front(command);
+                return;
+            }
+            Err(error) => tracing::debug!("cannot record the usage of API keys: {error}"),
         }
     }
 }
@@ -82,4 +106,39 @@ async fn plan_edition_rules(
         }
     }
     commands
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+    use std::future::ready;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn usage_outlasts_a_busy_group_and_is_never_proposed_after_it_may_have_been_written() {
+        let outcomes = RefCell::new(VecDeque::from([
+            Err(ProposeError::Indeterminate {
+                reason: "timed out".into(),
+            }),
+            Err(ProposeError::NotBegun),
+            Err(ProposeError::NoLeader),
+            Ok(()),
+            Ok(()),
+        ]));
+        let proposed = RefCell::new(Vec::new());
+        let propose = |command| {
+            proposed.borrow_mut().push(command);
+            ready(outcomes.borrow_mut().pop_front().expect("an outcome"))
+        };
+        let mut unwritten = VecDeque::from(["first", "second", "third"]);
+        for remaining in [2, 2, 0] {
+            write_usage(&mut unwritten, propose).await;
+            assert_eq!(unwritten.len(), remaining);
+        }
+        assert_eq!(
+            proposed.into_inner(),
+            ["first", "second", "second", "second", "third"]
+        );
+    }
 }
