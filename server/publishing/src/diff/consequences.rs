@@ -90,7 +90,8 @@ pub fn consequences(
         found: Vec::new(),
     };
     finder.compare_services(&old.root, &new.root);
-    for (from, to) in ComparedEndpoints::of(old, new).pairs {
+    let team_of_path = |path: &str| usage.state.team_of_path(usage.fleet, path);
+    for (from, to) in ComparedEndpoints::of(old, new, team_of_path).pairs {
         let before = &old.endpoints[&from];
         let after = &new.endpoints[&to];
         if is_same_value(before, after) {

@@ -1,6 +1,8 @@
 //! Finds the protections that a version drops or changes. An endpoint is compared with the one whose requests it takes over, or
 //! which it seems to replace under another path or method.
 
+use std::collections::BTreeMap;
+
 use krakend_api::EndpointProtection;
 use krakend_document::matcher::{MatchMode, RouteTransfers, pair_endpoints};
 use krakend_document::{
@@ -32,12 +34,23 @@ pub(super) struct ComparedEndpoints {
 }
 
 impl ComparedEndpoints {
-    pub fn of(old: &NormalizedDocument, new: &NormalizedDocument) -> Self {
-        let before = Vec::from_iter(old.endpoints.values());
-        let after = Vec::from_iter(new.endpoints.values());
+    /// An endpoint can only resemble one of the same owner, because one version may have unrelated changes of several.
+    pub fn of<O: Ord>(
+        old: &NormalizedDocument,
+        new: &NormalizedDocument,
+        owner_of_path: impl Fn(&str) -> O,
+    ) -> Self {
+        let mut by_owner = BTreeMap::<O, [Vec<&Value>; 2]>::new();
+        for (side, document) in [old, new].into_iter().enumerate() {
+            for ((path, _), endpoint) in &document.endpoints {
+                by_owner.entry(owner_of_path(path)).or_default()[side].push(endpoint);
+            }
+        }
         let mut pairs = Vec::new();
-        for pair in pair_endpoints(&before, &after, MatchMode::Version) {
-            pairs.push((endpoint_key(pair.old), endpoint_key(pair.new)));
+        for [before, after] in by_owner.values() {
+            for pair in pair_endpoints(before, after, MatchMode::Version) {
+                pairs.push((endpoint_key(pair.old), endpoint_key(pair.new)));
+            }
         }
         let transfers = RouteTransfers::between(&old.endpoints, &new.endpoints);
         for transfer in &transfers.all {
@@ -52,10 +65,14 @@ impl ComparedEndpoints {
     }
 }
 
-pub fn protection_changes(old: &NormalizedDocument, new: &NormalizedDocument) -> ProtectionChanges {
+pub fn protection_changes<O: Ord>(
+    old: &NormalizedDocument,
+    new: &NormalizedDocument,
+    owner_of_path: impl Fn(&str) -> O,
+) -> ProtectionChanges {
     let mut changes = ProtectionChanges::default();
     changes.add("the service", &old.root, &new.root);
-    let ComparedEndpoints { pairs, is_complete } = ComparedEndpoints::of(old, new);
+    let ComparedEndpoints { pairs, is_complete } = ComparedEndpoints::of(old, new, owner_of_path);
     if !is_complete {
         let unknown = "those of routes that overlap in part, which are too many to compare";
         changes.changed.push(unknown.into());
@@ -78,7 +95,8 @@ mod tests {
 
     fn protection_changes(old: &Value, new: &Value) -> ProtectionChanges {
         let old = NormalizedDocument::new(old.clone());
-        super::protection_changes(&old, &NormalizedDocument::new(new.clone()))
+        let new = NormalizedDocument::new(new.clone());
+        super::protection_changes(&old, &new, |path| path.starts_with("/team/"))
     }
 
     fn endpoint(route: &str, backend: &str, extra: Value) -> Value {
@@ -139,6 +157,15 @@ mod tests {
             1
         );
         assert_eq!(changes(&[protected, wider.clone()], &[wider]).lost.len(), 1);
+    }
+
+    #[test]
+    fn an_endpoint_replaces_another_owners_only_if_it_gets_its_requests() {
+        let old = [endpoint("GET /team/a", "/a", json!({"auth/basic": {}}))];
+        for (route, lost_count) in [("GET /team/b", 1), ("GET /b", 0), ("GET /{x}/a", 1)] {
+            let found = changes(&old, &[endpoint(route, "/a", json!({}))]);
+            assert_eq!(found.lost.len(), lost_count, "{route}");
+        }
     }
 
     #[test]

@@ -139,7 +139,8 @@ impl DiffRequest {
         let old = NormalizedDocument::with_defaults(parse(old_text)?);
         let new = NormalizedDocument::with_defaults(parse(new_text)?);
         let declarable = diff::declarable(&old, &new);
-        let protections = diff::protection_changes(&old, &new);
+        let team_of_path = |path: &str| self.state.team_of_path(&self.fleet, path);
+        let protections = diff::protection_changes(&old, &new, team_of_path);
         let consequences = self.consequences(&old, &new);
         drop((old, new));
 
@@ -151,11 +152,12 @@ impl DiffRequest {
         }
         let mut difference = diff::structural(&old, &new);
         diff::list_lines(&mut difference.changes, &files);
-        let is_ahead = self.to.is_none() || self.from == self.state.serving_version(&self.fleet);
+        let serving = self.state.serving_version(&self.fleet);
+        let is_current = self.from == serving || self.to.is_none_or(|to| to == serving);
         let removals = RemovalUsage {
             state: &self.state,
             fleet: &self.fleet,
-            names_callers: is_ahead && self.shows_api_keys,
+            names_callers: is_current && self.shows_api_keys,
         };
         removals.add_to(&mut difference.changes, &old, &new);
         let new_name = match (self.to, &self.to_fleet) {
