@@ -133,9 +133,10 @@ async fn a_key_has_its_usage_through_a_rotation_and_a_review_names_the_callers_o
     let busiest = fleet
         .get("/v1/fleets/default/api-keys?order=requests")
         .await?;
+    let rows = [0, 1, 2].map(|index| &busiest["api_keys"][index]);
     assert_eq!(
-        [0, 2].map(|index| &busiest["api_keys"][index]["name"]),
-        ["007", "acme"]
+        rows.map(|key| json!([key["name"], key["recent"]["requests"]])),
+        [json!(["007", 9]), json!(["acme", 3]), json!(["007", null])]
     );
     let export = fleet.run("api-keys export 007 --by endpoint", 0).await?;
     assert_contains(
@@ -148,11 +149,21 @@ async fn a_key_has_its_usage_through_a_rotation_and_a_review_names_the_callers_o
     ensure!(!export.contains("acme"), "{export}");
     fleet.run("api-keys export nobody", 1).await?;
 
-    fleet.run("fleets policy --verify 0s --approval", 0).await?;
+    fleet.run("fleets policy --verify 10m", 0).await?;
     let output = team.publish(&fleet, &order_endpoints()[..1], "", 0).await?;
     let warning = "the removed endpoint GET /orders/export was called by 007, acme";
     assert_contains(&output, &[warning]);
     assert_contains(&fleet.run("queue show 2", 0).await?, &[warning]);
+    wait_for_output(
+        &fleet,
+        "endpoints --output json",
+        "\"nodes_on_other_versions\": 1",
+    )
+    .await?;
+    assert_contains(
+        &fleet.run("endpoints show /orders/export", 0).await?,
+        &["1 node serves another version"],
+    );
     assert_other_fleets_see_no_key(&fleet).await
 }
 
@@ -193,6 +204,11 @@ async fn a_removal_shows_the_use_of_a_path_with_a_variable_or_a_renamed_paramete
             "GET /idle: none",
             "GET /${BASE}/idle: unknown",
         ],
+    );
+    fleet.run("config rollback --wait", 0).await?;
+    assert_contains(
+        &fleet.run("config rollback 4 --wait", 0).await?,
+        &["the removed endpoint GET /carts/{cart} was called by acme"],
     );
     Ok(())
 }
@@ -246,6 +262,10 @@ async fn a_restore_brings_back_the_history_but_no_role_that_was_taken_away() -> 
     assert_contains(
         &fleet.run("endpoints show /orders/export", 0).await?,
         &["acme", "11111111", "its restore at"],
+    );
+    assert_contains(
+        &fleet.run("config diff 2 1", 0).await?,
+        &["was called by acme", "callers: ", "its restore at"],
     );
     let list = fleet.get("/v1/fleets/default/endpoints").await?;
     ensure!(

@@ -113,7 +113,7 @@ pub struct ApiKey {
     /// The requests that got a status of 400 or above.
     pub errors: u64,
     pub last_used_at: Option<String>,
-    /// The requests of all keys with this name since the list's `recent_since`.
+    /// The requests of all keys with this name since the list's `recent_since`. Only the newest of them has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub recent: Option<crate::UsageCounts>,

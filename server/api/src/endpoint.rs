@@ -44,6 +44,8 @@ pub struct EndpointList {
     pub matching: u64,
     /// Every request since this time is known. An endpoint that counts as unused may have had earlier ones.
     pub requests_known_since: String,
+    /// The running nodes that serve another version, such as canaries and those that refuse this one.
+    pub nodes_on_other_versions: u64,
     pub endpoints: Vec<Endpoint>,
     /// Pass as `cursor` for the next page; absent on the last.
     pub next_cursor: Option<String>,
@@ -57,6 +59,8 @@ pub struct EndpointDetails {
     pub summary: Endpoint,
     /// Every request since this time is known.
     pub requests_known_since: String,
+    /// The running nodes that serve another version, such as canaries and those that refuse the serving one.
+    pub nodes_on_other_versions: u64,
     pub backends: Vec<EndpointBackend>,
     /// The objectives that cover it.
     pub objectives: Vec<Objective>,
@@ -108,6 +112,19 @@ impl Endpoint {
         let protection = self.protection.as_ref();
         protection.is_some_and(|protection| protection.access.is_empty())
     }
+}
+
+/// Warns that the catalogue does not describe these nodes. `None` if there are none.
+#[must_use]
+pub fn describe_nodes_on_other_versions(count: u64) -> Option<String> {
+    let subject = match count {
+        0 => return None,
+        1 => "1 node serves".to_owned(),
+        _ => format!("{count} nodes serve"),
+    };
+    Some(format!(
+        "{subject} another version, whose endpoints and protections may differ"
+    ))
 }
 
 impl ChangeKind {

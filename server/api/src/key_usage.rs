@@ -139,3 +139,22 @@ impl EndpointCallers {
         Some(format!("called by {}{others}", listed.join(", ")))
     }
 }
+
+impl crate::ConfigurationDiff {
+    /// One sentence for each reason that the callers of its removed endpoints are incomplete.
+    #[must_use]
+    pub fn caller_approximations(&self) -> Vec<String> {
+        let mut reasons = Vec::new();
+        for change in &self.changes {
+            // `describe` tells of the requests without a name, whose number differs for each endpoint.
+            let callers = change
+                .callers
+                .iter()
+                .filter(|callers| callers.unnamed_requests == 0);
+            reasons.extend(callers.flat_map(EndpointCallers::approximations));
+        }
+        reasons.sort_unstable();
+        reasons.dedup();
+        reasons
+    }
+}

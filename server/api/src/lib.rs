@@ -69,7 +69,10 @@ pub use configuration::{
     FindingSummary, Published, RollbackRequest, RolloutProgress, Version, VersionList,
     VersionStatus, VersionSummary,
 };
-pub use endpoint::{Endpoint, EndpointBackend, EndpointChange, EndpointDetails, EndpointList};
+pub use endpoint::{
+    Endpoint, EndpointBackend, EndpointChange, EndpointDetails, EndpointList,
+    describe_nodes_on_other_versions,
+};
 pub use event::{Event, EventKind, EventList};
 pub use feature_level::{FeatureLevel, FeatureLevelRaised, ManagerFeatureLevel};
 pub use fleet::{Fleet, FleetList, LiveNode, LiveNodeCounts};

@@ -79,17 +79,18 @@ impl EndpointsCommand {
                 if let Some(warning) = args.short_history_warning(&list, Timestamp::now()) {
                     krakend_log::print_stderr!("{warning}");
                 }
+                warn_of_other_versions(list.nodes_on_other_versions);
                 output.print(&list, format_list)
             }
             Self::Show { words, fleet } => {
                 let query = [("endpoint", Some(words.join(" ")))];
-                match client
-                    .get(&with_query(&fleet_path(&fleet, "/endpoint"), &query))
-                    .await
-                {
-                    Ok(endpoint) => output.print(&endpoint, details::format_details),
-                    Err(error) => Err(with_fleet_hint(client, error, &fleet).await),
-                }
+                let path = with_query(&fleet_path(&fleet, "/endpoint"), &query);
+                let endpoint: api::EndpointDetails = match client.get(&path).await {
+                    Ok(endpoint) => endpoint,
+                    Err(error) => return Err(with_fleet_hint(client, error, &fleet).await),
+                };
+                warn_of_other_versions(endpoint.nodes_on_other_versions);
+                output.print(&endpoint, details::format_details)
             }
         }
     }
@@ -148,6 +149,12 @@ impl EndpointListArgs {
             list.requests_known_since,
             plural(days, "day")
         ))
+    }
+}
+
+fn warn_of_other_versions(node_count: u64) {
+    if let Some(warning) = api::describe_nodes_on_other_versions(node_count) {
+        krakend_log::print_stderr!("warning: {warning}; see `nodes`");
     }
 }
 

@@ -38,7 +38,7 @@ pub fn format_duration(seconds: u64) -> String {
 pub fn format_labelled<'a>(rows: impl IntoIterator<Item = (&'a str, String)>) -> String {
     let lines = rows
         .into_iter()
-        .map(|(name, text)| format!("{name:<12}{text}"));
+        .map(|(name, text)| format!("{name:<11} {text}"));
     lines.collect::<Vec<_>>().join("\n")
 }
 

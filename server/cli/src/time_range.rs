@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
-use jiff::Timestamp;
+use jiff::{Timestamp, civil::Date, tz::TimeZone};
 use krakend_settings::parse_duration;
+
+const DAY: Duration = Duration::from_hours(24);
 
 #[derive(Clone, Default, clap::Args)]
 pub struct TimeRangeArgs {
-    /// Start of the time range: how long ago, such as 10m or 12h, or a time (RFC 3339), such as 2026-11-21T22:00:00Z
+    /// Start of the time range: how long ago, such as 10m or 12h, a UTC day, or a time (RFC 3339), such as 2026-11-21T22:00:00Z
     #[arg(long, value_name = "TIME", value_parser = RangeBound::parse)]
     since: Option<RangeBound>,
     /// End of the time range, written like --since [default: now]
@@ -28,6 +30,8 @@ pub struct TimeRangeArgs {
 enum RangeBound {
     Ago(Duration),
     At(Timestamp),
+    /// The start of a UTC day.
+    Day(Timestamp),
 }
 
 impl RangeBound {
@@ -35,14 +39,26 @@ impl RangeBound {
         if let Ok(seconds) = parse_duration(text) {
             return Ok(Self::Ago(Duration::from_secs(seconds)));
         }
+        let day = Date::strptime("%F", text.trim()).and_then(|day| day.to_zoned(TimeZone::UTC));
+        if let Ok(start) = day {
+            return Ok(Self::Day(start.timestamp()));
+        }
         text.trim().parse().map(Self::At).map_err(|_| {
-            "expected how long ago, such as 90s, 15m, 24h or 30d, or a time with its zone, such as 2026-11-21T22:00:00Z"
+            "expected how long ago, such as 90s, 15m, 24h or 30d, a day, or a time with its zone, such as 2026-11-21T22:00:00Z"
         })
+    }
+
+    /// A range that ends with a day includes it.
+    fn as_end(self) -> Self {
+        match self {
+            Self::Day(start) => Self::At(start.checked_add(DAY).unwrap_or(Timestamp::MAX)),
+            other => other,
+        }
     }
 
     fn resolve(self, now: Timestamp) -> Timestamp {
         match self {
-            Self::At(time) => time,
+            Self::At(time) | Self::Day(time) => time,
             Self::Ago(duration) => {
                 let time = now.checked_sub(duration).unwrap_or_default();
                 time.max(Timestamp::UNIX_EPOCH)
@@ -85,9 +101,10 @@ impl TimeRangeArgs {
     pub fn to_query(&self) -> [(&'static str, Option<String>); 2] {
         let now = Timestamp::now();
         let format = |bound: RangeBound| bound.resolve(now).to_string();
+        let until = self.until.map(RangeBound::as_end);
         [
             ("from", self.since.map(format).or(self.from.clone())),
-            ("to", self.until.map(format).or(self.to.clone())),
+            ("to", until.map(format).or(self.to.clone())),
         ]
     }
 
@@ -124,6 +141,13 @@ mod tests {
             assert_eq!(start, "2026-11-21T22:00:00Z".parse().ok());
         }
         assert_eq!(range("--since 9999999d").start, Some(Timestamp::UNIX_EPOCH));
+    }
+
+    #[test]
+    fn a_range_of_days_includes_both() {
+        let TimeRange { start, end } = range("--since 2026-11-21 --until 2026-11-22");
+        assert_eq!(start, "2026-11-21T00:00:00Z".parse().ok());
+        assert_eq!(end, "2026-11-23T00:00:00Z".parse().ok());
     }
 
     #[test]

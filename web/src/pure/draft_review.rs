@@ -94,9 +94,11 @@ pub fn consequence_lines(diff: &ConfigurationDiff) -> Vec<(String, String)> {
             format!("the removed {} was {callers}.", change.subject),
         ))
     });
+    let approximations = diff.caller_approximations().into_iter();
     certificates
         .chain(consequences)
         .chain(callers)
+        .chain(approximations.map(|reason| ("Callers:".to_owned(), reason)))
         .chain(changed)
         .collect()
 }

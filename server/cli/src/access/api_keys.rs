@@ -312,14 +312,13 @@ fn format_load(keys: &[api::ApiKey]) -> String {
         "last use",
     ]);
     for key in keys {
-        let counts = key.recent.unwrap_or_default();
         table.add_row([
             key.name.clone(),
             or_dash(Some(key.roles.join(",")).filter(|roles| !roles.is_empty())),
             variant_name(key.status),
-            counts.requests.to_string(),
-            counts.errors.to_string(),
-            counts.rejections.to_string(),
+            or_dash(key.recent.map(|counts| counts.requests)),
+            or_dash(key.recent.map(|counts| counts.errors)),
+            or_dash(key.recent.map(|counts| counts.rejections)),
             or_dash(key.last_used_at.as_ref()),
         ]);
     }

@@ -95,6 +95,8 @@ pub fn consequence_lines(diff: &api::ConfigurationDiff) -> Vec<String> {
             ));
         }
     }
+    let approximations = diff.caller_approximations().into_iter();
+    lines.extend(approximations.map(|reason| format!("callers: {reason}")));
     let changed = diff.changed_protections.iter();
     lines.extend(changed.map(|protection| format!("changed protection: {protection}")));
     lines

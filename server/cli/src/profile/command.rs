@@ -41,7 +41,7 @@ pub enum ProfilesCommand {
     },
     /// Store --server, --token-file, --ca-file and --fleet as a new profile
     ///
-    /// Only flags are stored, and no variables. A profile without a token file uses the token from `login`.
+    /// Only flags are stored, and no variables. A profile without a token file uses the token from the variables, or else from `login`.
     Create {
         /// Profile name
         name: String,

@@ -109,6 +109,9 @@ fn row(store: AppStore, dialog: KeyDialog, keys: Memo<Vec<ApiKey>>, key: ApiKey)
             })
         }
     };
+    let counted = move |select: fn(UsageCounts) -> u64| {
+        move || keys.with(|all| Some(count(select(counts(all, id)?))))
+    };
     let (status, status_class) = access::status_tag(key.status);
     let name = StoredValue::new(key.name.clone());
     let replaced_id = (key.status == ApiKeyStatus::Replaced).then_some(id);
@@ -125,8 +128,8 @@ fn row(store: AppStore, dialog: KeyDialog, keys: Memo<Vec<ApiKey>>, key: ApiKey)
             <td class="hide-phone c-extra">{key.suffix.map_or_else(|| "imported".into_any(), |it| view! { <code>"\u{2026}" {it}</code> }.into_any())}</td>
             <td class="hide-phone access-text" title=roles.clone()>{roles.clone()}</td>
             <td class="hide-phone"><span class=status_class>{status}</span> {recovered_tag(key.recovered)}</td>
-            <td class="number">{changing(|_, key| count(counts(key).requests))}</td>
-            <td class="number hide-phone">{changing(|_, key| count(counts(key).errors))}</td>
+            <td class="number">{counted(|counts| counts.requests)}</td>
+            <td class="number hide-phone">{counted(|counts| counts.errors)}</td>
             <td class="number hide-phone">{changing(|_, key| key.recent.map(|recent| count(recent.rejections)).into_any())}</td>
             <td class="hide-phone">{changing(|store, it| relative_time(store, it.last_used_at.as_deref()))}</td>
             <td class="hide-phone">{changing(|store, it| relative_time(store, it.revoked_at.as_deref().or(it.expires_at.as_deref())))}</td>
@@ -136,8 +139,13 @@ fn row(store: AppStore, dialog: KeyDialog, keys: Memo<Vec<ApiKey>>, key: ApiKey)
     .into_any()
 }
 
-fn counts(key: &ApiKey) -> UsageCounts {
-    key.recent.unwrap_or(UsageCounts {
+/// The counts of the period, or of the key's life if the group has no usage by day.
+fn counts(keys: &[ApiKey], id: u64) -> Option<UsageCounts> {
+    let key = keys.iter().find(|key| key.id == id)?;
+    if keys.iter().any(|key| key.recent.is_some()) {
+        return key.recent;
+    }
+    Some(UsageCounts {
         requests: key.requests,
         errors: key.errors,
         rejections: 0,

@@ -122,7 +122,7 @@ fn fact_list(
                 .map(|usage| TextCell::count(usage.totals.requests))
                 .unwrap_or_default(),
         ),
-        ("Last used", date(key.last_used_at.as_ref())),
+        ("Newest key used", date(key.last_used_at.as_ref())),
         (
             "Ends",
             date(key.revoked_at.as_ref().or(key.expires_at.as_ref())),

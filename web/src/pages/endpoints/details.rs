@@ -63,6 +63,8 @@ fn page(store: AppStore, route: String) -> AnyView {
             store.time_context(),
         )))
     };
+    let other_versions =
+        move || super::other_versions_notice(remote.read().value.as_ref()?.nodes_on_other_versions);
     let body = move || {
         if !is_loaded.get() {
             return view! { <div class="cell">{cell::placeholder(remote.read().failure.as_ref())}</div> }.into_any();
@@ -75,6 +77,7 @@ fn page(store: AppStore, route: String) -> AnyView {
         ];
         untrack(|| {
             view! {
+            {other_versions}
             {summary}
             {traffic::endpoint_charts(store)}
             <div class="row">{section("Changes", "endpoint-changes", CHANGE_COLUMNS.into(), changes)}</div>

@@ -11,11 +11,13 @@ use super::teams::{fleet_teams, team_filter};
 use crate::data::store::AppStore;
 use crate::data::{navigation, resource};
 use crate::pure::catalog::{self, ENDPOINT_COLUMNS, UNUSED_DAYS};
+use crate::pure::event::StatusMark;
 use crate::pure::{format, route};
 use crate::ui::cell;
 use crate::ui::control::{SearchField, SegmentedControl};
 use crate::ui::layout::PageHeader;
 use crate::ui::link_table::{link_table, text_cell};
+use crate::ui::mark::MarkIcon;
 
 const PAGE_SIZE: u64 = 100;
 
@@ -46,6 +48,8 @@ pub fn CatalogPage(store: AppStore) -> impl IntoView {
             store.time_context(),
         )))
     };
+    let other_versions =
+        move || other_versions_notice(list.read().value.as_ref()?.nodes_on_other_versions);
     let footer = move || match &*list.read() {
         remote if remote.failure.is_some() => cell::placeholder(remote.failure.as_ref()),
         remote => remote
@@ -74,9 +78,18 @@ pub fn CatalogPage(store: AppStore) -> impl IntoView {
             {host_filter}
             <span class="access-status" data-testid="history">{history}</span>
         </div>
+        {other_versions}
         {link_table(store, "catalog", ENDPOINT_COLUMNS.into(), rows)}
         <div class="cell more-rows" data-testid="catalog-footer">{footer}</div>
     }
+}
+
+fn other_versions_notice(node_count: u64) -> Option<AnyView> {
+    let warning = krakend_api::describe_nodes_on_other_versions(node_count)?;
+    let notice = view! {
+        <p class="cell story notice" data-testid="other-versions"><MarkIcon mark=StatusMark::Unreachable /> <span>{warning} "."</span></p>
+    };
+    Some(notice.into_any())
 }
 
 fn list_url(store: AppStore) -> String {

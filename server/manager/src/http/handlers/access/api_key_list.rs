@@ -53,7 +53,7 @@ enum KeyOrder {
 /// List a fleet's API keys
 ///
 /// The keys in the fleet's configuration are not listed. A change of their usage alone does not end a blocking read.
-/// With `order` or a period, each key has its `recent` counts, which needs feature level 14.
+/// With `order` or a period, the newest key of each name has the `recent` counts, which needs feature level 14.
 #[utoipa::path(
     get,
     path = "/v1/fleets/{fleet}/api-keys",
@@ -129,13 +129,13 @@ fn by_load(
     list: &AccessList,
     query: &AccessListQuery,
     now: Millis,
-    load_of: impl Fn(&str) -> u64,
+    load_of: impl Fn(&AccessRecord) -> Option<u64>,
 ) -> Result<api::ApiKeyList, ApiError> {
     let offset = query.cursor.as_deref().map(str::parse).transpose();
     let offset = offset.map_err(|_| bad_cursor())?;
     let records = list.keys_from("", 0);
     let mut selected = Vec::from_iter(records.filter(|record| is_selected(query, record, now)));
-    selected.sort_by_cached_key(|record| Reverse(record.entry.key_name().map(&load_of)));
+    selected.sort_by_cached_key(|record| Reverse(load_of(record)));
     let (page, next_cursor) = offset_page(&selected, offset, query.limit);
     Ok(api::ApiKeyList {
         api_keys: page
@@ -155,15 +155,24 @@ fn with_load(
     order: Option<KeyOrder>,
 ) -> Result<api::ApiKeyList, ApiError> {
     let usage = state.usage_by_key(fleet, range);
-    let counts_of = |name: &str| usage.get(name).copied().unwrap_or_default();
     let list = state.access_list(fleet);
     let now = group_time_ms(state);
+    // Usage belongs to the name, so only its newest key has it.
+    let counts_of = |name: &str, id: u64| {
+        let keys = list.keys_named(name);
+        let newest = keys
+            .filter(|record| is_selected(query, record, now))
+            .last()?;
+        (newest.id == id).then(|| usage.get(name).copied().unwrap_or_default())
+    };
     let mut page = match order {
-        Some(order) => by_load(&list, query, now, |name| order.count(counts_of(name)))?,
+        Some(order) => by_load(&list, query, now, |record| {
+            Some(order.count(counts_of(record.entry.key_name()?, record.id)?))
+        })?,
         None => by_name(&list, query, now)?,
     };
     for key in &mut page.api_keys {
-        key.recent = Some(to_api_counts(counts_of(&key.name)));
+        key.recent = counts_of(&key.name, key.id).map(to_api_counts);
     }
     page.recent_since = Some(rfc3339(known_since(state, UsageKind::Totals, range)));
     Ok(page)

@@ -7,7 +7,7 @@ use std::time::Instant;
 use krakend_api as api;
 use krakend_domain::{
     ClusterState, CountedEndpoint, DAY_MS, Digest, EndpointRecord, EndpointRevision, EndpointRoute,
-    FleetName, FleetTraffic, Millis, RevisionKind,
+    FleetName, FleetTraffic, Millis, NodeState, RevisionKind,
 };
 use parking_lot::Mutex;
 
@@ -93,6 +93,21 @@ impl<'a> FleetCatalog<'a> {
     pub fn requests_known_since(&self) -> Millis {
         let stored = self.state.requests_known_since(self.fleet);
         stored.unwrap_or_else(|| self.traffic.complete_since_ms())
+    }
+
+    /// A node that has lost contact still serves, as far as anybody knows.
+    pub fn nodes_on_other_versions(&self) -> u64 {
+        let serving = self
+            .state
+            .version(self.fleet, self.state.serving_version(self.fleet));
+        let serving_digest = serving.map(|version| version.digest);
+        let nodes = self.state.nodes_of(self.fleet);
+        let running =
+            nodes.filter(|node| matches!(node.state, NodeState::Active | NodeState::Unreachable));
+        let digests = running.filter_map(|node| Some(node.applied.as_ref()?.digest));
+        digests
+            .filter(|digest| Some(*digest) != serving_digest)
+            .count() as u64
     }
 
     pub fn entry<'e>(&'e self, endpoint: &'e CountedEndpoint) -> CatalogEntry<'e> {

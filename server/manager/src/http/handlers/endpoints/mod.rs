@@ -79,6 +79,7 @@ pub async fn list(
             total: catalog.definitions.len() as u64,
             matching: selected.len() as u64,
             requests_known_since: rfc3339(catalog.requests_known_since()),
+            nodes_on_other_versions: catalog.nodes_on_other_versions(),
             endpoints: page.iter().copied().map(CatalogEntry::to_api).collect(),
             next_cursor,
         })
@@ -204,6 +205,7 @@ fn describe(
         fleet: catalog.fleet.to_string(),
         summary: entry.to_api(),
         requests_known_since: rfc3339(catalog.requests_known_since()),
+        nodes_on_other_versions: catalog.nodes_on_other_versions(),
         backends: entry.backends().to_vec(),
         objectives: Vec::new(),
         incidents: Vec::new(),
