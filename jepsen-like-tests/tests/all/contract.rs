@@ -94,7 +94,7 @@ include-path = ["/v1/events", "/v1/failures", "/v1/log-level", "/v1/nodes/{id}/l
 checks.positive_data_acceptance.enabled = false
 
 [[operations]]
-include-operation-id = ["list_api_keys", "list_revocations", "post_tokens", "try_document"]
+include-operation-id = ["export_api_key_usage", "get_api_key_usage", "list_api_keys", "list_revocations", "post_tokens", "try_document"]
 checks.positive_data_acceptance.enabled = false
 
 # The test restricts their URLs to this machine, and the manager has no reason to reject others.

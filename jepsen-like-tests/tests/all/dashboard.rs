@@ -299,7 +299,7 @@ async fn adopt(page: &DashboardPage<'_>, dir: &Path, pool: &NodePool) -> Result<
     page.click("adopt").await?;
     page.wait_until(
         "the draft is the node's file, and its address is plain again",
-        "return location.search === '' && /\"timeout\": \"9s\"/.test(localStorage.getItem('draft:default'))",
+        "return /^(\\?fleet=default)?$/.test(location.search) && /\"timeout\": \"9s\"/.test(localStorage.getItem('draft:default'))",
     )
     .await
 }

@@ -20,6 +20,7 @@ pub struct FleetVariables {
 #[serde(deny_unknown_fields)]
 pub struct PromotionRule {
     /// The fleet in which a source must have served.
+    #[cfg_attr(feature = "openapi", schema(pattern = "^[a-z][a-z0-9-]{0,62}$"))]
     pub from: String,
     /// For how many seconds, at most 30 days.
     #[serde(default = "PromotionRule::default_min_served_s")]
@@ -41,6 +42,7 @@ impl PromotionRule {
 #[serde(deny_unknown_fields)]
 pub struct PromotionRequest {
     /// The fleet whose serving source is submitted.
+    #[cfg_attr(feature = "openapi", schema(pattern = "^[a-z][a-z0-9-]{0,62}$"))]
     pub from: String,
     /// This team's source, instead of the platform's.
     #[serde(default)]

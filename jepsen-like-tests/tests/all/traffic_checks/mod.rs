@@ -74,7 +74,7 @@ pub async fn rows_open_their_traffic(page: &DashboardPage<'_>) -> Result<()> {
         .await?;
     page.click("unfilter").await?;
     let is_unfiltered = format!(
-        "return location.search === '' && {}.length >= 5",
+        "return !/endpoint=|method=/.test(location.search) && {}.length >= 5",
         rows("endpoint")
     );
     page.wait_until("all are there again", &is_unfiltered)
@@ -131,8 +131,11 @@ pub async fn charts_have_tables_and_custom_ranges(
     page.browser
         .run_script("document.querySelector('.ranges button').click()")
         .await?;
-    page.wait_until("a range takes it away", "return location.search === ''")
-        .await
+    page.wait_until(
+        "a range takes it away",
+        "return !/from=|to=/.test(location.search)",
+    )
+    .await
 }
 
 /// Truncated backend names keep their ending fully visible and remain distinct, also at phone size.

@@ -48,6 +48,7 @@ pub struct DiffQuery {
     #[param(inline)]
     secrets: SecretVisibility,
     /// The fleet that has the new version. Both versions then default to the serving ones
+    #[param(pattern = "^[a-z][a-z0-9-]{0,62}$")]
     to_fleet: Option<String>,
     /// Compare only this team's endpoints
     team: Option<String>,

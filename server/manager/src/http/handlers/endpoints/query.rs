@@ -19,6 +19,7 @@ pub struct EndpointQuery {
     /// Only return the endpoints without an access check (`true`), or with one (`false`)
     open: Option<bool>,
     /// Only return the endpoints without a known request in this many days
+    #[param(maximum = 65535)]
     unused_days: Option<u16>,
     /// Only return the endpoints that call this host; its scheme and port are optional
     host: Option<String>,
