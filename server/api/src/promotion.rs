@@ -49,6 +49,7 @@ pub struct PromotionRequest {
     pub team: Option<String>,
     /// The source that you have previewed. If another serves by now, the response is 409 `other-source`.
     #[serde(default)]
+    #[cfg_attr(feature = "openapi", schema(pattern = "^[0-9a-fA-F]{64}$"))]
     pub source_digest: Option<String>,
     /// Values for variables that the target fleet does not have.
     #[serde(default)]
