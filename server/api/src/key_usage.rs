@@ -146,15 +146,49 @@ impl crate::ConfigurationDiff {
     pub fn caller_approximations(&self) -> Vec<String> {
         let mut reasons = Vec::new();
         for change in &self.changes {
-            // `describe` tells of the requests without a name, whose number differs for each endpoint.
-            let callers = change
-                .callers
-                .iter()
-                .filter(|callers| callers.unnamed_requests == 0);
-            reasons.extend(callers.flat_map(EndpointCallers::approximations));
+            let Some(callers) = &change.callers else {
+                continue;
+            };
+            if callers.unnamed_requests == 0 {
+                reasons.extend(callers.approximations());
+            } else {
+                // `describe` reports the requests without a name, whose number differs for each endpoint.
+                reasons.extend(callers.restored_at.as_deref().map(describe_usage_gap));
+            }
         }
         reasons.sort_unstable();
         reasons.dedup();
         reasons
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_diff_names_the_gap_of_a_restore_once_whether_or_not_callers_are_named() {
+        let restored_at = "2027-01-05T10:00:00Z";
+        for unnamed_requests in [0, 3] {
+            let callers = EndpointCallers {
+                is_complete: unnamed_requests == 0,
+                unnamed_requests,
+                restored_at: Some(restored_at.into()),
+                ..EndpointCallers::default()
+            };
+            let change =
+                json!({"kind": "removed", "subject": "", "details": [], "callers": callers});
+            let diff = json!({
+                "fleet": "shop", "from": 1, "to": 2, "unified": "", "changes": [change, change],
+                "endpoints_added": 0, "endpoints_changed": 0, "endpoints_removed": 2,
+            });
+            let diff: crate::ConfigurationDiff = serde_json::from_value(diff).expect("a diff");
+            assert_eq!(
+                diff.caller_approximations(),
+                [describe_usage_gap(restored_at)]
+            );
+        }
     }
 }
