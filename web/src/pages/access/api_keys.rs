@@ -56,6 +56,11 @@ pub fn ApiKeysPage(store: AppStore) -> impl IntoView {
         list.with(|it| it.value.as_ref().map(|it| it.api_keys.clone()))
             .unwrap_or_default()
     });
+    let has_period = Memo::new(move |_| {
+        let remote = list.read();
+        let list = remote.value.as_ref();
+        list.is_some_and(|list| list.recent_since.is_some())
+    });
     let footer = move || {
         list.with(|list| match &list.value {
             None => cell::placeholder(list.failure.as_ref()),
@@ -90,7 +95,7 @@ pub fn ApiKeysPage(store: AppStore) -> impl IntoView {
                 <th class="hide-phone" scope="col">"Ends"</th>
                 <th><span class="reader">"Actions"</span></th>
             </tr></thead>
-            <tbody><For each=move || keys.get() key={|it| (it.id, it.status as u8)} let(key)>{row(store, dialog, keys, key)}</For></tbody>
+            <tbody><For each=move || keys.get() key={|it| (it.id, it.status as u8)} let(key)>{row(store, dialog, keys, has_period, key)}</For></tbody>
         </table>
         <div class="cell more-rows">{footer}</div>
         {dialog.view()}
@@ -98,7 +103,13 @@ pub fn ApiKeysPage(store: AppStore) -> impl IntoView {
 }
 
 /// A row's elements stay while its usage changes, so that its buttons keep the focus.
-fn row(store: AppStore, dialog: KeyDialog, keys: Memo<Vec<ApiKey>>, key: ApiKey) -> AnyView {
+fn row(
+    store: AppStore,
+    dialog: KeyDialog,
+    keys: Memo<Vec<ApiKey>>,
+    has_period: Memo<bool>,
+    key: ApiKey,
+) -> AnyView {
     let id = key.id;
     let changing = move |render: fn(AppStore, &ApiKey) -> AnyView| {
         move || {
@@ -110,7 +121,7 @@ fn row(store: AppStore, dialog: KeyDialog, keys: Memo<Vec<ApiKey>>, key: ApiKey)
         }
     };
     let counted = move |select: fn(UsageCounts) -> u64| {
-        move || keys.with(|all| Some(count(select(counts(all, id)?))))
+        move || keys.with(|all| Some(count(select(counts(all, id, has_period.get())?))))
     };
     let (status, status_class) = access::status_tag(key.status);
     let name = StoredValue::new(key.name.clone());
@@ -140,9 +151,9 @@ fn row(store: AppStore, dialog: KeyDialog, keys: Memo<Vec<ApiKey>>, key: ApiKey)
 }
 
 /// The counts of the period, or of the key's life if the group has no usage by day.
-fn counts(keys: &[ApiKey], id: u64) -> Option<UsageCounts> {
+fn counts(keys: &[ApiKey], id: u64, has_period: bool) -> Option<UsageCounts> {
     let key = keys.iter().find(|key| key.id == id)?;
-    if keys.iter().any(|key| key.recent.is_some()) {
+    if has_period {
         return key.recent;
     }
     Some(UsageCounts {
