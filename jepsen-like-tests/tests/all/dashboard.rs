@@ -221,7 +221,7 @@ async fn live_updates_preserve_focus(page: &DashboardPage<'_>) -> Result<()> {
     .await
 }
 
-/// A search result for an endpoint opens its traffic.
+/// A search result for an endpoint opens its page.
 async fn search_finds_endpoints(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
     page.open("/", "Overview").await?;
     page.wait_until_loaded().await?;
@@ -232,13 +232,9 @@ async fn search_finds_endpoints(page: &DashboardPage<'_>, dir: &Path) -> Result<
     page.wait_for_text("search-result", "GET /").await?;
     page.screenshot_and_audit(dir, "search").await?;
     page.click("search-result").await?;
-    page.wait_for_text("page-title", "Traffic").await?;
-    page.wait_until(
-        "its traffic is shown, and of the backends its own",
-        "const rows = id => [...document.querySelectorAll(`[data-testid=\"${id}\"]`)].map(r => r.innerText);
-         return rows('endpoint').length === 1 && rows('endpoint')[0].includes('/documents/') && rows('backend').length === 1 && rows('backend')[0].includes('/documents/')",
-    )
-    .await
+    page.wait_for_text("page-title", "GET /documents/{name}")
+        .await?;
+    page.wait_for_text("endpoint-backends", "/documents/").await
 }
 
 /// Each number on the overview links to its detail page and can take keyboard focus.
