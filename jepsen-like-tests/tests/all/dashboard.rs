@@ -237,7 +237,7 @@ async fn search_finds_endpoints(page: &DashboardPage<'_>, dir: &Path) -> Result<
     page.wait_for_text("endpoint-backends", "/documents/").await
 }
 
-/// Each number on the overview links to its detail page and can take keyboard focus.
+/// Each number on the overview links to its detail page, with the same range, and can take keyboard focus.
 async fn overview_numbers_link_to_their_pages(page: &DashboardPage<'_>) -> Result<()> {
     const NUMBERS: [(&str, &str); 8] = [
         ("[data-testid=requests-per-s] a", "/traffic"),
@@ -252,8 +252,10 @@ async fn overview_numbers_link_to_their_pages(page: &DashboardPage<'_>) -> Resul
         (".status-line .nodes", "/nodes"),
         (".status-line .generation", "/configuration"),
     ];
-    for (number, target) in NUMBERS {
-        page.open("/", "Overview").await?;
+    for (number, path) in NUMBERS {
+        let separator = if path.contains('?') { '&' } else { '?' };
+        let target = format!("{path}{separator}range=10m");
+        page.open("/?range=10m", "Overview").await?;
         page.wait_until_loaded().await?;
         let find = format!("const e = document.querySelector('{number}');");
         page.wait_until(
@@ -294,8 +296,8 @@ async fn adopt(page: &DashboardPage<'_>, dir: &Path, pool: &NodePool) -> Result<
     page.open("/configuration/drift", "Configuration").await?;
     page.click("adopt").await?;
     page.wait_until(
-        "the draft is the node's file, and its address is plain again",
-        "return /^(\\?fleet=default)?$/.test(location.search) && /\"timeout\": \"9s\"/.test(localStorage.getItem('draft:default'))",
+        "the draft is the node's file, and the address no longer names the node",
+        "return !new URLSearchParams(location.search).has('node') && /\"timeout\": \"9s\"/.test(localStorage.getItem('draft:default'))",
     )
     .await
 }

@@ -310,12 +310,11 @@ async fn old_versions_and_records_are_found(page: &DashboardPage<'_>) -> Result<
     page.wait_until("her first write is found", &has_row("maria published v2"))
         .await?;
     page.open("/events?tab=audit", "Events and audit").await?;
-    for _ in 0..EXTRA_VERSIONS / 100 {
-        page.click("load-older").await?;
-    }
+    // The number of pages varies, because the trail also has the dashboard's own reads of versions.
+    let load_older = "document.querySelector('[data-testid=\"load-older\"]')?.click();";
     page.wait_until(
         "the trail is read to its beginning",
-        &has_row("maria published v2"),
+        &format!("{load_older} {}", has_row("maria published v2")),
     )
     .await
 }

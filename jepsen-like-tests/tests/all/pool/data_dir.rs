@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 
 use super::NodePool;
 
@@ -17,14 +17,15 @@ impl NodePool {
         copy_dir(&self.data_dir(from), &self.data_dir(to))
     }
 
-    /// Returns the path of the node's stored version. Fails unless there is exactly one.
+    /// Returns the path of the version that the node stored last. It also retains the previous one.
     pub fn stored_version(&self, index: usize) -> Result<PathBuf> {
-        let versions = std::fs::read_dir(self.nodes[index].dir.join("data/versions"))?;
-        let files: std::io::Result<Vec<_>> = versions.map(|it| it.map(|it| it.path())).collect();
-        match files?.as_slice() {
-            [one] => Ok(one.clone()),
-            files => bail!("{} versions", files.len()),
+        let mut files = Vec::new();
+        for entry in std::fs::read_dir(self.data_dir(index).join("versions"))? {
+            let entry = entry?;
+            files.push((entry.metadata()?.modified()?, entry.path()));
         }
+        let (_, newest) = files.into_iter().max().context("no version is stored")?;
+        Ok(newest)
     }
 
     /// Flips a bit in the middle of one of the node's data files. The node must be stopped.
