@@ -47,7 +47,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The fault tests create network namespaces and mount file systems.
       options: --privileged
     steps:
@@ -56,13 +56,14 @@ jobs:
         with:
           go-version-file: server/tools/reference-krakend/go.mod
           cache: false
-      # Debian 12's Node.js is too old for the sign-in test's provider.
       - uses: actions/setup-node@v4
         with:
-          node-version: 22
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+          environment-name: python
+          create-args: python=3.15 pip
       - uses: actions/download-artifact@v4
         with:
           name: earlier-releases
@@ -70,7 +71,7 @@ jobs:
       - name: Install the tools
         run: |
           apt-get update
-          apt-get install -y --no-install-recommends python3-venv
+          echo "$MAMBA_ROOT_PREFIX/envs/python/bin" >> "$GITHUB_PATH"
           rustup component add clippy rustfmt
           git config --global --add safe.directory "$PWD"
       - run: bash .ci/run
@@ -83,8 +84,8 @@ jobs:
       - uses: actions/checkout@v4
       - name: Build krakendctl
         run: |
-          rustup toolchain install 1.95 --profile minimal
-          cargo +1.95 build --locked --profile dist --package krakendctl
+          rustup toolchain install 1.100 --profile minimal
+          cargo +1.100 build --locked --profile dist --package krakendctl
           target/dist/krakendctl --help
       - name: Pack it
         run: |
@@ -104,16 +105,19 @@ jobs:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     # The programs' C library, and the images' BusyBox, come from this system.
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v4
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
       - name: Install the tools
         run: |
           apt-get update
-          apt-get install -y --no-install-recommends libc6-dev npm
+          apt-get install -y --no-install-recommends libc6-dev
           git config --global --add safe.directory "$PWD"
       - run: cargo xtask release --tag "$GITHUB_REF_NAME"
       - uses: actions/upload-artifact@v4

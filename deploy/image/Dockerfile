@@ -6,9 +6,9 @@
 # `cargo xtask image` builds the same without an engine, and reads their configuration from the last two stages. Keep to the
 # instructions that it knows (deploy/xtask/src/image/dockerfile.rs), one on each line.
 
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 RUN rustup target add wasm32-unknown-unknown
-RUN apt-get update && apt-get install -y --no-install-recommends npm
+COPY --from=node:26-bookworm-slim /usr/local/ /usr/local/
 ENV KRAKEND_REQUIRE_EDITOR=1
 WORKDIR /src
 COPY . .
@@ -42,7 +42,7 @@ COPY --from=rootfs /rootfs/krakend-cluster-manager /
 COPY --from=rootfs --chown=1000:1000 /data/krakend-cluster-manager /var/lib
 COPY --from=programs /krakend-cluster-manager /usr/bin/
 LABEL org.opencontainers.image.title=krakend-cluster-manager
-LABEL org.opencontainers.image.licenses="Apache-2.0 AND BSD-3-Clause AND BSL-1.0 AND GPL-2.0-only AND ISC AND LGPL-2.1-or-later AND MIT AND MIT-0 AND MPL-2.0 AND OFL-1.1 AND Unicode-3.0 AND Zlib"
+LABEL org.opencontainers.image.licenses="Apache-2.0 AND BSD-2-Clause AND BSD-3-Clause AND BSL-1.0 AND GPL-2.0-only AND ISC AND LGPL-2.1-or-later AND MIT AND MIT-0 AND MPL-2.0 AND OFL-1.1 AND Unicode-3.0 AND Zlib"
 ENV PATH=/usr/local/bin:/usr/bin:/bin
 USER 1000:1000
 WORKDIR /etc/krakend
@@ -56,7 +56,7 @@ COPY --from=rootfs /rootfs/krakend-node /
 COPY --from=rootfs --chown=1000:1000 /data/krakend-node /var/lib
 COPY --from=programs /krakend-node /usr/bin/
 LABEL org.opencontainers.image.title=krakend-node
-LABEL org.opencontainers.image.licenses="Apache-2.0 AND BSD-3-Clause AND BSL-1.0 AND GPL-2.0-only AND ISC AND LGPL-2.1-or-later AND MIT AND MIT-0 AND MPL-2.0 AND OFL-1.1 AND Unicode-3.0 AND Zlib"
+LABEL org.opencontainers.image.licenses="Apache-2.0 AND BSD-2-Clause AND BSD-3-Clause AND BSL-1.0 AND GPL-2.0-only AND ISC AND LGPL-2.1-or-later AND MIT AND MIT-0 AND MPL-2.0 AND OFL-1.1 AND Unicode-3.0 AND Zlib"
 ENV PATH=/usr/local/bin:/usr/bin:/bin
 ENV KRAKEND_NODE_EPHEMERAL=true
 ENV KRAKEND_NODE_SHUTDOWN_DELAY_S=5

@@ -25,7 +25,7 @@ pub enum SampleError {
 /// Encodes a sample for the wire and for the node's spool.
 pub fn encode_sample(sample: &StatisticsSample) -> Vec<u8> {
     let mut out = vec![FORMAT];
-    if let Ok(bytes) = postcard::to_stdvec(sample) {
+    if let Ok(bytes) = postcard::to_vec(sample) {
         out.extend(bytes);
     }
     out
@@ -64,7 +64,11 @@ pub fn encode_inputs(reports: &[InputReport]) -> Vec<u8> {
     if reports.is_empty() {
         return Vec::new();
     }
-    postcard::to_extend(reports, vec![INPUTS_FORMAT]).unwrap_or_default()
+    let mut bytes = vec![INPUTS_FORMAT];
+    if postcard::to_extend(reports, &mut bytes).is_err() {
+        return Vec::new();
+    }
+    bytes
 }
 
 /// Returns no reports for a format that it cannot read: missing counts mean "unknown".

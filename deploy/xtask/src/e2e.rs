@@ -40,7 +40,7 @@ pub enum E2eScenario {
     Compose(SandboxArgs),
     /// The Debian packages on two machines with systemd
     Systemd(SandboxArgs),
-    /// A browser signs in at Keycloak; needs Java 17 and Maven, but not root
+    /// A browser signs in at Keycloak; needs Java 25 and Maven, but not root
     SignIn,
     /// The tests beyond the quick tier on optimised programs, with long simulations and fault runs
     LongRuns,

@@ -6,14 +6,16 @@ use anyhow::{Result, bail};
 
 use crate::run;
 
+const MIN_NODE_VERSION: u32 = 26;
 const PACKAGES: [&str; 5] = [
     // Finds accessibility problems.
-    "axe-core@4.14.1",
+    "axe-core@4.14.2",
     // A certified OpenID Connect provider.
-    "oidc-provider@9.16.1",
+    "oidc-provider@9.17.0",
     // A client that is generated from the OpenAPI document.
     "openapi-fetch@0.17.0",
     "openapi-typescript@7.13.0",
+    // The newest that openapi-typescript accepts.
     "typescript@5.9.3",
 ];
 
@@ -29,7 +31,8 @@ pub fn ensure() -> Result<()> {
         return Ok(());
     }
     let (Some(npm), true) = (run::find_on_path("npm"), has_recent_node()) else {
-        let reason = "there is no npm with Node.js 20.18 or newer on the PATH";
+        let reason =
+            format!("there is no npm with Node.js {MIN_NODE_VERSION} or newer on the PATH");
         if run::is_ci() {
             bail!("{reason}; with CI=true that is a failure");
         }
@@ -55,7 +58,8 @@ pub fn ensure() -> Result<()> {
     }
 }
 
-/// The OpenID Connect provider calls `URL.parse`, which Debian 12's Node.js 18 lacks.
 fn has_recent_node() -> bool {
-    run::try_capture("node", &["--print", "typeof URL.parse"]).as_deref() == Some("function")
+    run::try_capture("node", &["--print", "parseInt(process.versions.node)"])
+        .and_then(|major| major.parse::<u32>().ok())
+        .is_some_and(|major| major >= MIN_NODE_VERSION)
 }

@@ -24,11 +24,7 @@ enum Distribution {
 
 const WASM_TARGET: Prerequisite = Prerequisite {
     description: "the WebAssembly target (`rustup target add wasm32-unknown-unknown`)",
-    packages: [
-        "rustc-web cargo-web rust-web-src lld",
-        "",
-        "rust-std-static-wasm32-unknown-unknown",
-    ],
+    packages: ["", "", "rust-std-static-wasm32-unknown-unknown"],
     is_installed: can_compile,
 };
 const NPM: Prerequisite = Prerequisite {

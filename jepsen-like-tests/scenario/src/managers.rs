@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use rand::RngCore;
+use rand::Rng;
 
 use crate::ports::loopback;
 use crate::process::ChildProcess;

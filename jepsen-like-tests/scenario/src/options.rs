@@ -66,7 +66,8 @@ impl ScenarioOptions {
     }
 }
 
-/// Returns the directory of the running binary, such as `target/debug`. For a test binary, this is the parent of `deps`.
+/// Returns the directory of the running binary, such as `target/debug`. Cargo keeps a test binary in
+/// `build/PACKAGE/HASH/out` below that.
 ///
 /// # Errors
 /// The path of the running binary is unavailable.
@@ -75,10 +76,12 @@ pub fn sibling_bin_dir() -> Result<PathBuf> {
     let dir = current_exe
         .parent()
         .context("this program has no directory")?;
-    let dir = if dir.ends_with("deps") {
-        dir.parent().unwrap_or(dir)
-    } else {
-        dir
-    };
+    if dir.ends_with("out")
+        && let Some(build_dir) = dir.ancestors().nth(3)
+        && build_dir.ends_with("build")
+        && let Some(profile_dir) = build_dir.parent()
+    {
+        return Ok(profile_dir.to_owned());
+    }
     Ok(dir.to_owned())
 }

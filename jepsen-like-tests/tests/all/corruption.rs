@@ -25,8 +25,8 @@ fn start_managers(dir: &Path, count: usize) -> Result<Vec<ManagerProcess>> {
     let secret = dir.join("group-secret");
     write_secret(&secret)?;
     let mut managers = Vec::new();
-    for (n, ports) in free.chunks_exact(PORTS_PER_MANAGER).enumerate() {
-        let ports = [ports[0], ports[1], ports[2]];
+    let (ports_by_manager, _) = free.as_chunks::<PORTS_PER_MANAGER>();
+    for (n, &ports) in ports_by_manager.iter().enumerate() {
         managers.push(ManagerProcess::new(n + 1, dir, &binary, ports)?);
     }
     let peers: Vec<_> = managers.iter().map(|it| it.peer_address).collect();

@@ -10,7 +10,7 @@ use jepsen_like_tests::wait::{PollResult, until};
 use krakend_test_tools::find_krakend;
 use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

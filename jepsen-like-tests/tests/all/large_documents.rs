@@ -11,7 +11,7 @@ use jepsen_like_tests::{
     scenario_cluster::ScenarioCluster,
     steps::{form_group, join},
 };
-use rand::{RngCore, SeedableRng, rngs::StdRng};
+use rand::{Rng, SeedableRng, rngs::StdRng};
 use serde_json::Value;
 
 const TIMEOUT: Duration = Duration::from_secs(120);

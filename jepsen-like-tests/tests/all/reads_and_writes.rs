@@ -10,7 +10,7 @@ use jepsen_like_tests::{
     http::{HttpRequest, HttpResponse},
     wait::{PollResult, until},
 };
-use rand::{RngCore, SeedableRng, rngs::StdRng};
+use rand::{Rng, SeedableRng, rngs::StdRng};
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

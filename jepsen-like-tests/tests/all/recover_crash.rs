@@ -9,7 +9,7 @@ use jepsen_like_tests::{
     ports,
     wait::{PollResult, until},
 };
-use rand::{Rng, RngCore, SeedableRng, rngs::StdRng};
+use rand::{Rng, RngExt, SeedableRng, rngs::StdRng};
 use serde_json::Value;
 use tokio::process::Command;
 

@@ -156,7 +156,7 @@ async fn fifty_nodes_at_once_never_take_an_eleventh_seat_and_come_in_when_the_li
     // Kill the leader while the nodes are joining.
     let killed = kill_leader_at_seat_count(group.clone(), leader, 3);
     let mut members = Vec::new();
-    for (number, ports) in free.chunks_exact(3).enumerate() {
+    for (number, ports) in free.as_chunks::<3>().0.iter().enumerate() {
         members.push(RunningNode::start(number, dir.path(), &seeds, ports)?);
     }
     let early = killed.await??;

@@ -110,7 +110,7 @@ pub(super) fn unverified_tls() -> Result<Arc<ClientConfig>, TlsSetupError> {
 }
 
 fn client_config(sha256: Option<Digest>) -> Result<Arc<ClientConfig>, TlsSetupError> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = crate::tls::provider();
     let verifier = PinnedCaVerifier {
         sha256,
         provider: provider.clone(),
@@ -158,7 +158,7 @@ mod tests {
 
     fn accepts(pin: &TestCa, leaf: &CertificateDer<'_>, chain: &[CertificateDer<'_>]) -> bool {
         let sha256 = Digest(Sha256::digest(&pin.ca).into());
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = crate::tls::provider();
         let name = ServerName::try_from(SERVER_NAME).expect("a name");
         PinnedCaVerifier::new(sha256, provider)
             .verify_server_cert(leaf, chain, &name, &[], UnixTime::now())

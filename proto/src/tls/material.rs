@@ -43,7 +43,8 @@ pub(super) fn unusable<E: ToString>(subject: &'static str) -> impl FnOnce(E) -> 
     }
 }
 
-pub(super) fn provider() -> Arc<CryptoProvider> {
+#[expect(deprecated, reason = "rustls prefers aws-lc, a much larger C library")]
+pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 

@@ -13,6 +13,7 @@ mod tests;
 pub use accept::accept;
 pub use cancellable_stream::CancellableStream;
 pub use connect::{connect, is_untrusted};
+pub(crate) use material::provider;
 pub use material::{TlsError, TlsMaterial, client_config};
 pub use reloadable::{ClientAuthMode, ReloadableTls};
 pub use rustls::pki_types::CertificateDer;

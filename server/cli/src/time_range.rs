@@ -39,7 +39,8 @@ impl RangeBound {
         if let Ok(seconds) = parse_duration(text) {
             return Ok(Self::Ago(Duration::from_secs(seconds)));
         }
-        let day = Date::strptime("%F", text.trim()).and_then(|day| day.to_zoned(TimeZone::UTC));
+        let day =
+            Date::strptime("%F", text.trim()).and_then(|day| day.to_zoned_datetime(TimeZone::UTC));
         if let Ok(start) = day {
             return Ok(Self::Day(start.timestamp()));
         }

@@ -73,6 +73,6 @@ impl WatchArgs {
 }
 
 fn footer(seconds: u64) -> String {
-    let now = jiff::Zoned::now().strftime("%H:%M:%S").to_string();
+    let now = jiff::ZonedDateTime::now().strftime("%H:%M:%S").to_string();
     format!("{now}, refreshing every {seconds} s; Ctrl-C to stop")
 }

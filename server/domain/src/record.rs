@@ -289,7 +289,7 @@ impl RecordKey {
     /// Encodes the key so that records of the same kind sort next to each other.
     pub fn to_bytes(&self) -> Vec<u8> {
         // Serialising these keys cannot fail: no maps, no unsized sequences.
-        postcard::to_stdvec(self).unwrap_or_default()
+        postcard::to_vec(self).unwrap_or_default()
     }
 
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, RecordDecodeError> {
@@ -307,7 +307,7 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 pub(crate) fn encode_format<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
     let mut out = vec![version];
     // Serialising these types into memory cannot fail. If it did, decoding would reject the empty value.
-    if let Ok(bytes) = postcard::to_stdvec(value) {
+    if let Ok(bytes) = postcard::to_vec(value) {
         out.extend(bytes);
     }
     out

@@ -17,7 +17,7 @@ pub struct EncodedSketch(Box<[u8]>);
 impl From<LatencySketch> for EncodedSketch {
     fn from(sketch: LatencySketch) -> Self {
         // Serialising into memory cannot fail for this type.
-        let bytes = postcard::to_stdvec(&sketch).unwrap_or_default();
+        let bytes = postcard::to_vec(&sketch).unwrap_or_default();
         // Copy into an exact-size allocation, because the vector has spare capacity from growing.
         Self(bytes.as_slice().into())
     }
@@ -82,9 +82,9 @@ mod tests {
     fn an_encoded_sketch_serialises_identically_and_uses_less_memory() {
         let mut sketch = LatencySketch::default();
         (1..50).for_each(|ms| sketch.add(f64::from(ms)));
-        let stored = postcard::to_stdvec(&sketch).expect("written");
+        let stored = postcard::to_vec(&sketch).expect("written");
         let encoded = EncodedSketch::from(sketch);
-        assert_eq!(postcard::to_stdvec(&encoded), Ok(stored.clone()));
+        assert_eq!(postcard::to_vec(&encoded), Ok(stored.clone()));
         let decoded: EncodedSketch = postcard::from_bytes(&stored).expect("read");
         assert_eq!(decoded.decode().count(), 49);
         assert!(decoded.0.len() < 500, "{}", decoded.0.len());

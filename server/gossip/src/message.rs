@@ -116,9 +116,9 @@ pub(crate) struct PacketBodyWriter {
 impl PacketBodyWriter {
     /// Starts a body with the message and the hint. A hint that does not fit is left out.
     pub(crate) fn new(message: &GossipMessage, hint: Option<&VersionedHint>, limit: usize) -> Self {
-        let bytes = postcard::to_stdvec(message).unwrap_or_default();
+        let bytes = postcard::to_vec(message).unwrap_or_default();
         let mut writer = Self { bytes, limit };
-        let hint = postcard::to_stdvec(&hint).unwrap_or_default();
+        let hint = postcard::to_vec(&hint).unwrap_or_default();
         if !writer.push(&hint) {
             writer.bytes.push(0);
         }
@@ -127,7 +127,7 @@ impl PacketBodyWriter {
 
     /// Appends a record. Returns false if it does not fit.
     pub(crate) fn record(&mut self, record: &MemberRecord) -> bool {
-        let bytes = postcard::to_stdvec(record).unwrap_or_default();
+        let bytes = postcard::to_vec(record).unwrap_or_default();
         self.push(&bytes)
     }
 

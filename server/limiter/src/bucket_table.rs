@@ -1,7 +1,7 @@
 //! The buckets that a node holds as their owner or deputy. A missing bucket is a full one.
 
 use indexmap::IndexMap;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::SmallRng;
 
 use crate::message::{BucketUpdate, MAX_USED};

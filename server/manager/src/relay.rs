@@ -63,8 +63,7 @@ impl RelayRequest {
 
     /// Sends the request to the leader and waits up to `timeout` for its response.
     pub async fn send(&self, group: &GroupHandle, timeout: Duration) -> RelayResponse {
-        let codec_error = |error: postcard::Error| NodeRequestError::Leader(error.to_string());
-        let body = postcard::to_stdvec(self).map_err(codec_error)?;
+        let body = postcard::to_vec(self).map_err(codec_error)?;
         let response = group
             .relay(body, timeout)
             .await
@@ -74,6 +73,10 @@ impl RelayRequest {
             })?;
         postcard::from_bytes(&response).map_err(codec_error)?
     }
+}
+
+fn codec_error(error: impl std::error::Error) -> NodeRequestError {
+    NodeRequestError::Leader(error.to_string())
 }
 
 /// Sends a request to the leader. `None` if there is no leader, it does not respond, or its release does not know the subject.
@@ -95,7 +98,7 @@ pub async fn request_license_vote(
     license: Vec<u8>,
     timeout: Duration,
 ) -> Option<Vec<u8>> {
-    let body = postcard::to_stdvec(&RelayRequest::new(LICENSE_VOTE, license, timeout)).ok()?;
+    let body = postcard::to_vec(&RelayRequest::new(LICENSE_VOTE, license, timeout)).ok()?;
     let response = group.relay_to_member(manager, body, timeout).await?;
     postcard::from_bytes::<RelayResponse>(&response).ok()?.ok()
 }

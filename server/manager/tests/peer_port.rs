@@ -38,7 +38,7 @@ fn clock() -> u64 {
 
 /// Serves a manager port in the same way as the real binary.
 async fn serve() -> PeerServer {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = krakend_connect::crypto_provider().install_default();
     let dir = tempfile::tempdir().expect("a directory");
     let ca = derive_ca("a");
     let leaf = ca

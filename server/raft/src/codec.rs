@@ -14,7 +14,9 @@ use crate::{
 const FORMAT: u8 = 1;
 
 pub(crate) fn encode<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
-    postcard::to_extend(value, vec![FORMAT]).map_err(io::Error::other)
+    let mut bytes = vec![FORMAT];
+    postcard::to_extend(value, &mut bytes).map_err(io::Error::other)?;
+    Ok(bytes)
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {

@@ -1,6 +1,6 @@
 module krakend-bench-memberlist
 
-go 1.26.0
+go 1.27
 
 require github.com/hashicorp/memberlist v0.7.0
 

@@ -1,6 +1,9 @@
 module reference-krakend
 
-go 1.25.3
+go 1.27
+
+// The defaults of the Go release that KrakenD 2.13 is built with.
+godebug default=go1.25
 
 require (
 	github.com/Masterminds/sprig/v3 v3.3.0

@@ -45,7 +45,7 @@ pub fn ensure_built(root: &Path, cache: &Path, observer: BuildObserver<'_>) -> R
 /// # Errors
 /// Its sources cannot be read.
 pub fn build_command(root: &Path, cache: &Path) -> Result<Command> {
-    let mut cargo = crate::cargo("cargo");
+    let mut cargo = crate::cargo();
     cargo
         .current_dir(root.join(SOURCES))
         .args(["build", "--release", "--target-dir"])

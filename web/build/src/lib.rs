@@ -1,7 +1,7 @@
 //! Builds the dashboard, for `cargo xtask web` and for the manager's build script.
 //!
 //! Cargo compiles `krakend-web` for `wasm32-unknown-unknown`, wasm-bindgen generates the JavaScript glue, wasm-opt shrinks the
-//! module if it is installed, npm bundles the text editor, and each file name gets a content hash. The slow parts (the standard library, the dependencies,
+//! module if it is installed, npm bundles the text editor, and each file name gets a content hash. The slow parts (the dependencies and
 //! wasm-bindgen) are cached in the user's cache directory, so a fresh clone builds only the dashboard itself.
 
 mod artifacts;
@@ -124,7 +124,7 @@ fn lock_cache(cache: &Path) -> Result<File> {
 
 /// Returns a cargo command without the environment variables of the enclosing build. Inherited flags would force a full rebuild,
 /// or select another target.
-fn cargo(program: &str) -> Command {
+fn cargo() -> Command {
     const INHERITED_ENV_PREFIXES: [&str; 10] = [
         "RUSTFLAGS",
         "RUSTC_WRAPPER",
@@ -137,7 +137,7 @@ fn cargo(program: &str) -> Command {
         "CARGO_PROFILE_",
         "LD_LIBRARY_PATH",
     ];
-    let mut cargo = Command::new(program);
+    let mut cargo = Command::new("cargo");
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if INHERITED_ENV_PREFIXES
@@ -166,23 +166,23 @@ fn compile(
     let profile = if options.quick { "web-quick" } else { "web" };
     // Clean the workspace crates first. All clones share this directory and cargo detects changes by modification time, so it
     // could mistake another clone's artifacts for up-to-date ones.
-    let mut cargo = toolchain.cargo();
-    cargo
+    let mut clean = cargo();
+    clean
         .current_dir(root)
         .args(["clean", "--quiet", "--profile", profile])
         .args(["--target", toolchain::TARGET, "--target-dir"])
         .arg(&target_dir);
     for package in WORKSPACE_CRATES {
-        cargo.args(["--package", package]);
+        clean.args(["--package", package]);
     }
-    run_tool(&mut cargo, "forget the dashboard's last build")?;
-    let mut cargo = toolchain.cargo();
-    cargo
+    run_tool(&mut clean, "forget the dashboard's last build")?;
+    let mut build = cargo();
+    build
         .current_dir(root)
         .args(["build", "--package", "krakend-web", "--profile", profile])
         .args(["--target", toolchain::TARGET, "--target-dir"])
         .arg(&target_dir);
-    run_build(&mut cargo, options.observer).context("build the dashboard")?;
+    run_build(&mut build, options.observer).context("build the dashboard")?;
     Ok(target_dir
         .join(toolchain::TARGET)
         .join(profile)

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 
 use crate::{build, run};
 
-const VERSION: &str = "26.4.7";
+const VERSION: &str = "26.7.3";
 
 pub fn run() -> Result<()> {
     let dir = run::cache_dir()?.join("keycloak");

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ffi::{OsStr, OsString};
 use std::ops::Range;
 
-use rand::Rng;
+use rand::RngExt;
 
 /// The inode number that FUSE expects for the root directory.
 pub const ROOT_INODE: u64 = 1;
@@ -386,7 +386,7 @@ impl DiskImage {
     }
 
     /// Discards everything that was not fsynced, and restores the power. A random prefix of appended data may survive.
-    pub fn discard_unsynced(&mut self, rng: &mut impl Rng) {
+    pub fn discard_unsynced(&mut self, rng: &mut impl RngExt) {
         self.epoch += 1;
         self.powered = true;
         // Sort the inodes, so that the same seed has the same effect on each file.

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use fuser::{BackgroundSession, Config, MountOption};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 
 use fuse::FuseAdapter;
 use image::DiskImage;
@@ -53,7 +53,7 @@ impl SimulatedDisk {
     }
 
     /// Discards data that was not fsynced, and restores the power. No process may have files open.
-    pub fn discard_unsynced(&self, rng: &mut impl Rng) {
+    pub fn discard_unsynced(&self, rng: &mut impl RngExt) {
         let mut image = self.image.lock();
         image.discard_unsynced(rng);
     }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use rand::Rng;
+use rand::RngExt;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -135,7 +135,7 @@ impl TeamWorkload {
 
 /// The platform's documents have no team's endpoints, and interrupt their batches.
 async fn publish_as_platform(fleet: TestFleet) {
-    for number in 1_000_000.. {
+    for number in 1_000_000..u64::MAX {
         tokio::time::sleep(PLATFORM_INTERVAL).await;
         if let Ok(list) = read(&fleet, "versions?limit=1").await {
             let request = fleet.publish_request(number, list["versions"][0]["digest"].as_str());

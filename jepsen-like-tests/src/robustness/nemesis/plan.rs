@@ -1,6 +1,6 @@
 //! Generates the schedule of manager faults from a seed.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 

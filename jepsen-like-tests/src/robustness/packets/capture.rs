@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use socket2::{Domain, Protocol, Socket, Type};
 
 /// Linux's `AF_PACKET` and `ETH_P_ALL`. An ordinary socket cannot see the traffic that crosses the bridge.

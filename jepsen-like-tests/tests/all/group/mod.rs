@@ -135,8 +135,8 @@ impl ManagerGroup {
         let binary = sibling_bin_dir()?.join("krakend-cluster-manager");
         let ports = ports::reserve_many(PORTS_PER_MANAGER * count)?;
         let mut managers = Vec::new();
-        for (number, ports) in ports.chunks_exact(PORTS_PER_MANAGER).enumerate() {
-            let ports = [ports[0], ports[1], ports[2]];
+        let (ports_by_manager, _) = ports.as_chunks::<PORTS_PER_MANAGER>();
+        for (number, &ports) in ports_by_manager.iter().enumerate() {
             let home = dir.path().join(format!("manager-{}", number + 1));
             std::fs::create_dir_all(&home)?;
             let binary = wrap(&home, &binary)?;

@@ -190,10 +190,9 @@ impl NodePool {
             .map(|it| it.node_address.to_string())
             .collect();
         let mut nodes = Vec::new();
-        for (index, ports) in ports::reserve_many(PORTS_PER_NODE * count)?
-            .chunks_exact(PORTS_PER_NODE)
-            .enumerate()
-        {
+        let ports = ports::reserve_many(PORTS_PER_NODE * count)?;
+        let (ports_by_node, _) = ports.as_chunks::<PORTS_PER_NODE>();
+        for (index, ports) in ports_by_node.iter().enumerate() {
             let [public, gossip, api] = [ports[0], ports[1], ports[2]].map(loopback);
             let dir = home.join(format!("node-{}", index + 1));
             std::fs::create_dir_all(&dir)?;

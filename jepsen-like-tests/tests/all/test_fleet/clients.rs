@@ -82,7 +82,7 @@ impl LoadClients {
 
 async fn run_client(node: SocketAddr, behaviour: ClientBehaviour, counters: Arc<ClientCounters>) {
     let mut connection = None;
-    for id in 1.. {
+    for id in 1..u64::MAX {
         let result =
             tokio::time::timeout(TIMEOUT, exchange(node, behaviour, id, &mut connection)).await;
         match result.context("no answer").and_then(|it| it) {

@@ -84,7 +84,7 @@ impl DebugCommand {
             settings_file,
         } = self;
         let token = client.token().await?;
-        let now = jiff::Zoned::now();
+        let now = jiff::ZonedDateTime::now();
         let stem = now.strftime("krakend-cluster-%Y%m%d-%H%M%S").to_string();
         let file = file.unwrap_or_else(|| PathBuf::from(format!("{stem}.tar.gz")));
         if krakend_settings::is_stdio(&file) {

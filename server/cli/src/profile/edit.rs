@@ -167,8 +167,8 @@ impl YamlLines {
             content_indent(line) == Some(indent) && has_key(line, key)
         })?;
         let mut end = start + 1;
-        for index in start + 1..within.end {
-            match content_indent(&self.0[index]) {
+        for (index, line) in self.0[..within.end].iter().enumerate().skip(start + 1) {
+            match content_indent(line) {
                 Some(own_indent) if own_indent <= indent => break,
                 Some(_) => end = index + 1,
                 None => {}

@@ -113,7 +113,7 @@ impl UsageStore {
     {
         let mut value = self.read(key);
         change(&mut value);
-        let block = postcard::to_stdvec(&value).unwrap_or_default();
+        let block = postcard::to_vec(&value).unwrap_or_default();
         self.insert(key.clone(), block.into_boxed_slice().into());
     }
 

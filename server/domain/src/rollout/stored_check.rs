@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn a_check_without_headers_is_stored_as_released() {
-        let bytes = postcard::to_stdvec(&webhook(&[])).unwrap();
+        let bytes = postcard::to_vec(&webhook(&[])).unwrap();
         assert_eq!(bytes, [1, b'u', 1, 0, 1, 1, b'c']);
         assert_eq!(needed_level(webhook(&[])), JUDGE_LEVEL);
     }
@@ -112,7 +112,7 @@ mod tests {
     #[test]
     fn headers_are_stored_and_need_their_level() {
         let check = webhook(&[("x-scope-orgid", "shop")]);
-        let bytes = postcard::to_stdvec(&check).unwrap();
+        let bytes = postcard::to_vec(&check).unwrap();
         assert_eq!(postcard::from_bytes(&bytes), Ok(check.clone()));
         assert_eq!(needed_level(check), CHECK_HEADERS_LEVEL);
     }
@@ -123,7 +123,7 @@ mod tests {
             rejects_warnings: true,
             ..webhook(&[("x-scope-orgid", "shop")])
         };
-        let bytes = postcard::to_stdvec(&check).unwrap();
+        let bytes = postcard::to_vec(&check).unwrap();
         assert_eq!(postcard::from_bytes(&bytes), Ok(check.clone()));
         assert_eq!(needed_level(check), CHECK_WARNINGS_LEVEL);
     }

@@ -76,7 +76,7 @@ fn reserialize(sketch: &LatencySketch) -> Option<SerializedSketch> {
     let mut buffer = [0; USUAL_SKETCH_BYTES];
     match postcard::to_slice(sketch, &mut buffer) {
         Ok(bytes) => postcard::from_bytes(bytes).ok(),
-        Err(_) => postcard::from_bytes(&postcard::to_stdvec(sketch).ok()?).ok(),
+        Err(_) => postcard::from_bytes(&postcard::to_vec(sketch).ok()?).ok(),
     }
 }
 

@@ -181,7 +181,7 @@ impl MemoryReservation {
     fn grow_within(&mut self, bytes: usize, max_bytes: usize) -> Result<(), MemoryBudgetError> {
         let added = bytes - self.bytes;
         let add = |used: usize| used.checked_add(added).filter(|sum| *sum <= max_bytes);
-        let updated = self.budget.used_bytes.fetch_update(Relaxed, Relaxed, add);
+        let updated = self.budget.used_bytes.try_update(Relaxed, Relaxed, add);
         updated.map_err(|_| MemoryBudgetError::Exhausted)?;
         self.charge_holder(added);
         Ok(())

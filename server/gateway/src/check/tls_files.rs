@@ -4,7 +4,7 @@
 //! warning.
 
 use krakend_connect::certificate::certified_key;
-use rustls::crypto::ring::default_provider;
+use krakend_connect::crypto_provider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde_json::Value;
@@ -100,7 +100,7 @@ impl<'f> PemFileChecker<'f> {
         let pem = Zeroizing::new(self.diagnostics.read_file(&pointer, path, self.read)?);
         let (severity, problem) = match PrivateKeyDer::from_pem_slice(&pem) {
             Err(_) => (severity, "contains no PEM private key".to_owned()),
-            Ok(key) => match certified_key(chain?, key, &default_provider()).err()? {
+            Ok(key) => match certified_key(chain?, key, &crypto_provider()).err()? {
                 rustls::Error::InconsistentKeys(_) => {
                     (severity, "is not the key of its certificate".to_owned())
                 }

@@ -55,7 +55,7 @@ impl BackendProxy {
             });
         let pattern = UrlPattern::compile(&backend.url_pattern);
         Arc::new(BackendProxy {
-            method: Some(method).filter(|_| !forwards_method),
+            method: (!forwards_method).then_some(method),
             input_headers: HeaderAllowList::for_backend(&backend.input_headers),
             input_query_strings: backend.input_query_strings.clone(),
             fixed_path: fixed_path(&pattern),

@@ -1,6 +1,6 @@
 //! Generates XML response bodies: documents and feeds like those of real applications.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 

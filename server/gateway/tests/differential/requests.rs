@@ -1,6 +1,6 @@
 //! Generates requests to the endpoints of a configuration, both ordinary and unusual ones.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use serde_json::Value;

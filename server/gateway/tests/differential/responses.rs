@@ -10,7 +10,7 @@ use http::{HeaderValue, Response};
 use http_body_util::Full;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::markup;
 

@@ -29,7 +29,8 @@ fn self_signed(
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = is_ca;
     params.extended_key_usages = usages.to_vec();
-    CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+    CertifiedIssuer::self_signed(params, key).unwrap()
 }
 
 fn der(tag: u8, parts: &[&[u8]]) -> Vec<u8> {

@@ -58,7 +58,7 @@ async fn start_tls_backend(
     versions: &[&'static SupportedProtocolVersion],
     client_ca: Option<&CertificateAuthority>,
 ) -> SocketAddr {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(krakend_connect::crypto_provider());
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(versions)
         .unwrap();
@@ -275,7 +275,7 @@ async fn a_body_without_a_length_may_end_without_close_notify() {
     use tokio::io::AsyncWriteExt as _;
 
     let (certificate, key) = issue_certificate("127.0.0.1", &new_ca("any"), None);
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(krakend_connect::crypto_provider());
     let builder =
         ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let builder = builder.unwrap().with_no_client_auth();

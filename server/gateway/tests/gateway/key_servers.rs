@@ -188,7 +188,7 @@ async fn start_tls_proxy(
     let fingerprint = Sha256::digest(certified.signing_key.subject_public_key_info());
     let fingerprint = BASE64_URL_SAFE.encode(fingerprint);
     let key = rustls::pki_types::PrivateKeyDer::Pkcs8(certified.signing_key.serialize_der().into());
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(krakend_connect::crypto_provider());
     let config = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()

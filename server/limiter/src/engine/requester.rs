@@ -1,6 +1,6 @@
 //! Decides about this node's requests, with tokens that it acquires from each key's owner.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::{Admission, LimiterEngine, WaiterId, remove_idle};
 use crate::bucket_table::EVICTION_SAMPLES;
@@ -171,7 +171,7 @@ impl LimiterEngine {
         if is_overdue && self.membership.suspect(previous) {
             self.outbox.send(previous.address, Message::Ping);
         }
-        let mut target = Some(previous).filter(|_| age < ACQUIRE_TIMEOUT);
+        let mut target = (age < ACQUIRE_TIMEOUT).then_some(previous);
         let has_started = self.membership.is_warming(previous.id) && !pending.acquire.knows_warm_up;
         if should_fail_over || has_started {
             pending.has_failed_over |= should_fail_over;

@@ -65,7 +65,7 @@ pub(crate) struct ManagerApp {
 
 /// Runs a manager until a signal stops it or an essential task fails.
 pub async fn run(settings: ManagerConfig) -> anyhow::Result<()> {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = krakend_connect::crypto_provider().install_default();
     raise_open_file_limit();
     data_dir::restrict_permissions(&settings.data_dir);
     tokio::spawn(memory::manage(settings.memory_limit_bytes));

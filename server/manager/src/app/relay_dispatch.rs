@@ -16,9 +16,7 @@ pub fn install_handler(api: &Arc<ApiContext>) {
     let weak = Arc::downgrade(api);
     api.group.set_relay(Box::new(move |body| {
         let api = weak.clone();
-        Box::pin(
-            async move { postcard::to_stdvec(&dispatch(api, &body).await).unwrap_or_default() },
-        )
+        Box::pin(async move { postcard::to_vec(&dispatch(api, &body).await).unwrap_or_default() })
     }));
 }
 

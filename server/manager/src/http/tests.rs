@@ -46,7 +46,7 @@ async fn with_timeout<T>(description: &str, future: impl Future<Output = T>) -> 
 
 impl TestManager {
     pub async fn start() -> Self {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = krakend_connect::crypto_provider().install_default();
         let dir = tempfile::tempdir().expect("a directory");
         let (file, data) = (dir.path().join("settings.yml"), dir.path().join("data"));
         let text = format!(

@@ -263,7 +263,7 @@ async fn mock_server_with_tls(
     let ca_file = dir.join("ca.pem");
     std::fs::write(&ca_file, generated.cert.pem()).expect("written");
     let key = rustls::pki_types::PrivateKeyDer::Pkcs8(generated.signing_key.serialize_der().into());
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(krakend_connect::crypto_provider());
     let config = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect("versions")

@@ -215,7 +215,7 @@ impl SignedLicense {
 
     /// Formats the groups that may install the licence, for display.
     pub fn named_group(&self) -> Option<String> {
-        Some(self.groups.join(", ")).filter(|_| !self.groups.is_empty())
+        (!self.groups.is_empty()).then(|| self.groups.join(", "))
     }
 
     /// Signs the licence and returns it as a compact JWS.

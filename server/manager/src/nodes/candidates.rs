@@ -124,7 +124,7 @@ pub async fn check_with_krakend(
         fleet: fleet.to_string(),
         body,
     };
-    let relayed = postcard::to_stdvec(&relayed).map_err(|error| unavailable(&error.to_string()))?;
+    let relayed = postcard::to_vec(&relayed).map_err(|error| unavailable(&error.to_string()))?;
     let timeout = CHECK_TIMEOUT + relay::TRANSIT_MARGIN;
     let response =
         relay::call_leader(&context.group, relay::CANDIDATE_CHECK, relayed, timeout).await;
@@ -146,7 +146,7 @@ pub async fn handle_relayed_check(context: &NodeServiceContext, request: &[u8]) 
             .map(|result| (result.checked_by, result.rejection)),
         None => Err("the leader could not read the document".into()),
     };
-    postcard::to_stdvec(&outcome).unwrap_or_default()
+    postcard::to_vec(&outcome).unwrap_or_default()
 }
 
 fn decode_request(request: &[u8]) -> Option<(FleetName, Bytes)> {

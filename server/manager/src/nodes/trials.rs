@@ -39,7 +39,7 @@ pub async fn run_trial(
             "the document is too large to forward to the leader".into(),
         ));
     }
-    let payload = postcard::to_stdvec(&trial).map_err(decode_error)?;
+    let payload = postcard::to_vec(&trial).map_err(decode_error)?;
     let relayed = RelayRequest::new(relay::TRIAL, payload, TRIAL_TIMEOUT);
     let response = relayed
         .send(&context.group, TRIAL_TIMEOUT + relay::TRANSIT_MARGIN)

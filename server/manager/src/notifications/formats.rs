@@ -47,7 +47,7 @@ struct Message<'a> {
 }
 
 fn hash(identity: &impl serde::Serialize) -> String {
-    let digest = Sha256::digest(postcard::to_stdvec(identity).unwrap_or_default());
+    let digest = Sha256::digest(postcard::to_vec(identity).unwrap_or_default());
     hex::encode(&digest[..16])
 }
 

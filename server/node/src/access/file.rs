@@ -39,7 +39,7 @@ pub fn encode_frame<'d>(
             .collect(),
     };
     // Encoding these types into memory cannot fail.
-    let content = postcard::to_stdvec(&(update, &replica.retained)).unwrap_or_default();
+    let content = postcard::to_vec(&(update, &replica.retained)).unwrap_or_default();
     let length = (content.len() as u32).to_le_bytes();
     let checksums = [&length[..], &content].map(|it| crc32fast::hash(it).to_le_bytes());
     [&length, checksums.as_flattened(), &content].concat()

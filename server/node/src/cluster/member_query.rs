@@ -28,7 +28,7 @@ pub async fn query_known_members(
     let down = store.down_members(clock::wall_ms());
     let down = down.into_iter().map(|it| it.addr);
     let persisted = store.members().into_iter().chain(down);
-    let members = persisted.choose_multiple(&mut rand::rng(), MAX_QUERIED_MEMBERS);
+    let members = persisted.sample(&mut rand::rng(), MAX_QUERIED_MEMBERS);
     if members.is_empty() {
         return Ok(ClusterHint::default());
     }

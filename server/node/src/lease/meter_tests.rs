@@ -1,7 +1,7 @@
 //! Table and randomized tests of the lease meter under reboots, crashes and clock adjustments.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::{ClockReading, ClockVerdict, LeaseExpiryCause, LeaseMeter, persist_interval_ms};
 

@@ -314,7 +314,7 @@ async fn a_configuration_with_tls_is_served_over_tls_and_one_without_its_files_i
         running.apply(&document).await;
         let mut roots = rustls::RootCertStore::empty();
         roots.add(generated.cert.der().clone()).expect("a root");
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(krakend_connect::crypto_provider());
         let config = rustls::ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("versions")

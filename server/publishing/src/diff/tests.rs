@@ -141,7 +141,7 @@ fn a_hidden_secret_can_be_seen_to_differ_and_not_what_it_is() {
 /// Compares many pairs of seeded random documents: a difference must be reported exactly when there is one.
 #[test]
 fn a_difference_is_reported_exactly_when_the_documents_differ() {
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
     let random = |rng: &mut StdRng| {
         let endpoints: Vec<Value> = (0..rng.random_range(0..4))
             .map(|n| {

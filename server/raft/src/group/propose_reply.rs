@@ -21,7 +21,7 @@ impl Serialize for ProposeReply {
             Ok(proposal) => {
                 return out.serialize_newtype_variant("ProposeReply", 0, "Ok", proposal);
             }
-            Err(error) => postcard::to_stdvec(error).map_err(ser::Error::custom)?,
+            Err(error) => postcard::to_vec(error).map_err(ser::Error::custom)?,
         };
         // The first byte is the variant's number.
         bytes[0] += 1;
@@ -80,7 +80,7 @@ mod tests {
         use ProposeError::*;
         let (a, b) = (|| "a".to_owned(), || "b".to_owned());
         let rejected = krakend_domain::CommandError::JoinTokenUnknown;
-        let rejected_bytes = postcard::to_stdvec(&(1_u8, 99_u8, &rejected)).expect("encoded");
+        let rejected_bytes = postcard::to_vec(&(1_u8, 99_u8, &rejected)).expect("encoded");
         let cases: [(_, &[u8]); _] = [
             (
                 Rejected {
@@ -114,7 +114,7 @@ mod tests {
         ];
         for (error, bytes) in cases {
             let reply = ProposeReply(Err(error));
-            assert_eq!(postcard::to_stdvec(&reply).expect("encoded"), bytes);
+            assert_eq!(postcard::to_vec(&reply).expect("encoded"), bytes);
             let read: ProposeReply = postcard::from_bytes(bytes).expect("decoded");
             assert_eq!(format!("{read:?}"), format!("{reply:?}"));
         }

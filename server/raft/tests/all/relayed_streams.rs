@@ -26,11 +26,11 @@ async fn rejection(to: &TestManager, from: Uuid, store: Uuid, term: u64) -> Opti
         feature_level: supported_level(),
         ..Handshake::default()
     };
+    let mut payload = vec![CODEC_FORMAT];
+    postcard::to_extend(&(term, Vec::<u8>::new()), &mut payload).expect("encoded");
     let first = Envelope {
         handshake: Some(handshake),
-        payload: postcard::to_extend(&(term, Vec::<u8>::new()), vec![CODEC_FORMAT])
-            .expect("encoded")
-            .into(),
+        payload: payload.into(),
     };
     let mut client = ManagerPeerClient::connect(format!("http://{}", to.address))
         .await

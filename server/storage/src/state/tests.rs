@@ -155,7 +155,7 @@ fn a_record_that_the_engine_lost_is_noticed() {
 
 #[test]
 fn whatever_was_written_last_comes_back_and_what_is_dead_is_bounded() {
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     let seed: u64 = std::env::var("SEED").map_or_else(|_| rand::random(), |it| it.parse().unwrap());
     println!("SEED={seed}");
     let mut random = rand::rngs::StdRng::seed_from_u64(seed);

@@ -4,11 +4,11 @@
 mod limit;
 mod process;
 
+use libmimalloc_sys::mi_option_purge_delay;
+
 pub use limit::{memory_limit_bytes, resident_bytes};
 pub use process::prepare_process;
 
-/// `mi_option_purge_delay` of `mimalloc.h`, which the bindings omit.
-const PURGE_DELAY_OPTION: libmimalloc_sys::mi_option_t = 15;
 const DEFAULT_PURGE_DELAY_MS: std::ffi::c_long = 1_000;
 
 /// When freed pages are returned to the kernel.
@@ -27,7 +27,7 @@ pub fn set_purge_mode(mode: PurgeMode) {
         PurgeMode::Immediate => 0,
     };
     // SAFETY: this stores one integer, and mimalloc works with either value at any time.
-    unsafe { libmimalloc_sys::mi_option_set(PURGE_DELAY_OPTION, delay_ms) }
+    unsafe { libmimalloc_sys::mi_option_set(mi_option_purge_delay, delay_ms) }
 }
 
 /// Frees the calling thread's empty pages, and returns to the kernel all pages that have been free for a second.
@@ -44,12 +44,11 @@ pub fn release_unused_memory() {
 mod tests {
     use super::*;
 
-    /// No other option has this default, so the test fails if a new mimalloc renumbers them.
     #[test]
     #[expect(unsafe_code, reason = "calls a C function")]
     fn the_purge_mode_sets_the_option_whose_default_is_a_second() {
         // SAFETY: this reads one integer.
-        let delay_ms = || unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY_OPTION) };
+        let delay_ms = || unsafe { libmimalloc_sys::mi_option_get(mi_option_purge_delay) };
         assert_eq!(delay_ms(), DEFAULT_PURGE_DELAY_MS);
         set_purge_mode(PurgeMode::Immediate);
         assert_eq!(delay_ms(), 0);

@@ -92,7 +92,7 @@ fn parse_certificates(pem: &[u8]) -> anyhow::Result<Vec<CertificateDer<'static>>
 }
 
 fn tls_config(trusted: Vec<CertificateDer<'static>>) -> Result<Arc<ClientConfig>, rustls::Error> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(crate::crypto_provider());
     let verifier = ServerVerifier::new(trusted, provider.clone());
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?

@@ -3,12 +3,14 @@
 
 pub mod certificate;
 mod client;
+mod crypto;
 mod dial;
 mod proxies;
 mod stream;
 mod verifier;
 
 pub use client::{HttpClient, TunnelClient};
+pub use crypto::crypto_provider;
 pub use dial::{BoxError, Dialer, open, tls_handshake};
 pub use proxies::{ForwardProxies, ForwardProxy};
 pub use stream::OutboundStream;

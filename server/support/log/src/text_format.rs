@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Write};
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::fmt::format::Writer;
@@ -30,7 +30,7 @@ where
         writeln!(
             writer,
             "{}",
-            format_line(self.0, &Zoned::now(), level, &text)
+            format_line(self.0, &ZonedDateTime::now(), level, &text)
         )
     }
 }
@@ -89,7 +89,7 @@ impl Visit for EventText {
 }
 
 /// Levels are cut to six letters, as go-logging's `%{level:.6s}` does.
-fn format_line(prefix: &str, now: &Zoned, level: Level, text: &EventText) -> String {
+fn format_line(prefix: &str, now: &ZonedDateTime, level: Level, text: &EventText) -> String {
     let level = match level {
         Level::ERROR => "ERROR",
         Level::WARN => "WARNIN",
@@ -106,7 +106,7 @@ mod tests {
 
     #[test]
     fn a_line_has_the_documented_format() {
-        let time: Zoned = "2017-02-13T18:18:23.290[UTC]".parse().expect("a time");
+        let time: ZonedDateTime = "2017-02-13T18:18:23.290[UTC]".parse().expect("a time");
         let message =
             "Sending the limits to the krakend: krakend_3f20a44d-3d93-4bc9-829b-b76b22055142";
         let mut text = EventText {

@@ -183,7 +183,7 @@ pub struct GroupArguments {
     pub to: TargetMember,
     #[command(flatten)]
     pub run: RunArguments,
-    /// The program etcd, version 3.6
+    /// The program etcd, version 3.7
     #[arg(long)]
     pub etcd: PathBuf,
 }

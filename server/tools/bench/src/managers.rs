@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use hyper::{Method, StatusCode};
-use rand::RngCore;
+use rand::Rng;
 use serde::Deserialize;
 
 use crate::http::ApiConnection;

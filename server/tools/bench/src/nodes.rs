@@ -79,7 +79,7 @@ pub struct NodesReport {
 /// # Errors
 /// The group does not start, or nodes fail to join. Data and logs are then retained.
 pub async fn run(arguments: &NodesArguments) -> Result<()> {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = krakend_connect::crypto_provider().install_default();
     let measuring = async |dir: &Path| measure(arguments, dir).await;
     let report = in_run_dir(&arguments.run.dir, "nodes", measuring).await?;
     if arguments.run.json {
@@ -193,7 +193,7 @@ async fn measure(arguments: &NodesArguments, dir: &Path) -> Result<NodesReport> 
 /// # Errors
 /// A node is rejected, or not all nodes are down within ten minutes.
 pub async fn populate(managers: &mut ManagerGroup, program: &Path, nodes: usize) -> Result<()> {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = krakend_connect::crypto_provider().install_default();
     install_license(managers, program, nodes).await?;
     let token = create_join_token(managers, "default", nodes).await?;
     let token = JoinToken::parse(&token).map_err(|error| anyhow::anyhow!("the token: {error}"))?;
@@ -221,7 +221,7 @@ pub async fn populate(managers: &mut ManagerGroup, program: &Path, nodes: usize)
 /// # Errors
 /// The token cannot be read, or a node is rejected.
 pub async fn fill(arguments: &FillFleetArguments) -> Result<()> {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = krakend_connect::crypto_provider().install_default();
     let file = &arguments.join_token_file;
     let token = std::fs::read_to_string(file).with_context(|| file.display().to_string())?;
     let token = JoinToken::parse(token.trim())

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use rand::Rng;
+use rand::RngExt;
 use tokio::process::{Child, Command};
 
 /// Below the kernel's ephemeral port range, so that a killed member's port is still free when it restarts.

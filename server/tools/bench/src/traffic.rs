@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use krakend_domain::{BackendSample, EndpointSample, LatencySketch, StatisticsSample};
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 /// The number of nodes in the reference fleet.
 pub const FLEET_NODES: usize = 10;
@@ -48,7 +48,7 @@ impl NodeTraffic {
         rng: &mut StdRng,
     ) -> StatisticsSample {
         let ranks: Vec<u32> = (1..=self.endpoints).collect();
-        let chosen = ranks.choose_multiple_weighted(rng, busy, |rank| 1.0 / f64::from(*rank));
+        let chosen = ranks.sample_weighted(rng, busy, |rank| 1.0 / f64::from(*rank));
         let mut chosen: Vec<u32> = chosen.expect("the weights are positive").copied().collect();
         chosen.sort_unstable();
         let total_weight: f64 = chosen.iter().map(|rank| 1.0 / f64::from(*rank)).sum();
@@ -149,7 +149,7 @@ impl SamplePool {
         Self(samples.collect())
     }
 
-    pub fn choose(&self, rng: &mut impl Rng) -> StatisticsSample {
+    pub fn choose(&self, rng: &mut impl RngExt) -> StatisticsSample {
         self.0.choose(rng).expect("the pool is never empty").clone()
     }
 }

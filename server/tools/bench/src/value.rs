@@ -1,7 +1,7 @@
 //! Generates the values that both groups store: KrakenD configurations whose name pads them to 256 bytes.
 
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 use rand::distr::Alphanumeric;
 
 /// Length of every value in bytes.

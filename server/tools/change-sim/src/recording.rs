@@ -25,7 +25,7 @@ pub fn hash(state: &ClusterState) -> [u8; 8] {
 }
 
 pub fn encode(logs: &[Vec<LogItem>]) -> Vec<u8> {
-    let bytes = postcard::to_stdvec(logs).expect("logs can be encoded");
+    let bytes = postcard::to_vec(logs).expect("logs can be encoded");
     zstd::encode_all(bytes.as_slice(), 19).expect("memory can be compressed")
 }
 

@@ -5,7 +5,7 @@ mod runner;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::{collections::BTreeMap, fmt};
 
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use crate::model::require;
 use crate::recording::LogItem;

@@ -42,7 +42,7 @@ impl<'c> Publisher<'c> {
         consequences.map(|warning| warning.message).collect()
     }
 
-    pub async fn publish(&self, document: &Bytes) -> Result<(), Refusal> {
+    pub async fn publish(&self, document: &Bytes) -> Result<(), Box<Refusal>> {
         krakend_publishing::publish(self, &self.draft(document)).await?;
         Ok(())
     }

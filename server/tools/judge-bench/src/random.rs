@@ -1,7 +1,7 @@
 //! The distributions that scenarios and traffic are drawn from.
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_distr::{Poisson, StandardNormal};
 
 /// A seeded source of random values.

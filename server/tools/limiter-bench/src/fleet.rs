@@ -10,7 +10,7 @@ use krakend_limiter::{
     WaiterId,
 };
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::outcome::{IdealBucket, Outcome, SecondCounts};
 use crate::scenario::{FAULT_TIME, Fault, Scenario};

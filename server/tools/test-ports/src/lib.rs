@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 
 /// The ports to choose from. They are below the kernel's ephemeral range, so that the port of a stopped process is still free
 /// when it restarts, even if thousands of outgoing connections were opened meanwhile.

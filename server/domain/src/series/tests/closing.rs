@@ -162,8 +162,8 @@ fn a_resent_batch_counts_each_request_once() {
 #[test]
 fn a_compact_sample_takes_less_than_a_fifth() {
     let sample = sample(START_MS, busy_endpoints(300, 10));
-    let released = postcard::to_stdvec(&sample).unwrap().len();
-    let compact = postcard::to_stdvec(&CompactSample::from(&sample))
+    let released = postcard::to_vec(&sample).unwrap().len();
+    let compact = postcard::to_vec(&CompactSample::from(&sample))
         .unwrap()
         .len();
     assert!(5 * compact < released, "{compact} of {released}");

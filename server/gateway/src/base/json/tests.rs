@@ -104,7 +104,7 @@ fn a_value_opens_level_by_level_and_closes_again() {
 /// Random trees survive a round trip through the normaliser unchanged, as judged by serde_json.
 #[test]
 fn it_agrees_with_serde_json_about_any_tree() {
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
     fn tree(random: &mut StdRng, depth: u32) -> serde_json::Value {
         let text = |random: &mut StdRng| -> String {
             let length = random.random_range(0..6);

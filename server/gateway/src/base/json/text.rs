@@ -74,7 +74,7 @@ pub fn push_normalized_string(out: &mut Vec<u8>, text: &[u8]) -> Result<usize, O
 
 /// The error offset for a bad escape, or `None` if the escape may just be truncated by the end of the input.
 fn escape_error_offset(text: &[u8], offset: usize) -> Option<usize> {
-    Some(offset).filter(|_| text.len() > offset + 6)
+    (text.len() > offset + 6).then_some(offset)
 }
 
 /// Writes the character that an escape sequence encodes, and returns the length of the sequence.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
-use rustls::crypto::ring::{self, ALL_CIPHER_SUITES, ALL_KX_GROUPS};
+use rustls::crypto::ring::{ALL_CIPHER_SUITES, ALL_KX_GROUPS};
 use rustls::version::{TLS12, TLS13};
 use rustls::{CipherSuite, NamedGroup, SupportedCipherSuite, SupportedProtocolVersion};
 use serde_json::{Map, Value};
@@ -134,7 +134,7 @@ impl TlsProtocols {
 
     /// Builds a rustls provider that is restricted to these cipher suites and curves.
     pub fn provider(&self) -> Arc<CryptoProvider> {
-        let mut provider = ring::default_provider();
+        let mut provider = krakend_connect::crypto_provider();
         provider.cipher_suites.retain(|suite| match suite {
             SupportedCipherSuite::Tls12(_) => self.cipher_suites.contains(&suite.suite()),
             SupportedCipherSuite::Tls13(_) => true,

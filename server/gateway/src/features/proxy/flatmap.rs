@@ -329,7 +329,8 @@ impl LazyJsonNode {
         }
         let children = self.expand().iter_mut();
         let all = children.map(|(_, it)| it.get(rest).unwrap_or(LazyJson::null()));
-        Some(LazyJson::Array(all.collect())).filter(|_| !self.children.is_empty())
+        let array = LazyJson::Array(all.collect());
+        (!self.children.is_empty()).then_some(array)
     }
 
     fn delete(&mut self, path: &[CompactString]) {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::{Method, Response};
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use krakend_routing::escape::decode;
 use serde_json::Value;
 
@@ -144,7 +144,7 @@ struct AccessLogLine<'l> {
 
 impl Display for AccessLogLine<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let time = Zoned::now();
+        let time = ZonedDateTime::now();
         let time = time.strftime("%Y/%m/%d - %H:%M:%S");
         let (status, latency) = (self.status, go_duration(self.latency));
         let (client, method) = (self.client.to_string(), self.method.as_str());

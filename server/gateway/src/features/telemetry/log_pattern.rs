@@ -2,13 +2,13 @@
 
 use std::fmt::Write;
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 
 /// One log message with its metadata.
 #[derive(Debug)]
 pub struct LogRecord {
     pub sequence: u64,
-    pub time: Zoned,
+    pub time: ZonedDateTime,
     pub level: &'static str,
     pub message: String,
 }
@@ -118,7 +118,7 @@ impl TimeFormat {
         TimeFormat { strftime, has_z }
     }
 
-    pub fn format(&self, time: &Zoned) -> String {
+    pub fn format(&self, time: &ZonedDateTime) -> String {
         let mut text = String::with_capacity(32);
         // If formatting fails, the time is omitted.
         let _ = write!(text, "{}", time.strftime(&self.strftime));

@@ -6,7 +6,7 @@ use std::fmt::{self, Display};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use serde_json::Value;
 use tracing::enabled;
 
@@ -159,7 +159,7 @@ impl GatewayLog {
         }
         let record = LogRecord {
             sequence: self.sequence.fetch_add(1, Ordering::Relaxed) + 1,
-            time: Zoned::now(),
+            time: ZonedDateTime::now(),
             level: level.name(),
             message: TruncatedMessage(message).to_string(),
         };

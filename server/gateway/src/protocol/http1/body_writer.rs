@@ -40,7 +40,7 @@ where
     pub fn new(body: B, framing: Option<BodyFraming>) -> Self {
         let has_more = framing.is_some() && !body.is_end_stream();
         Self {
-            body: Some(body).filter(|_| has_more),
+            body: has_more.then_some(body),
             framing,
             is_blocked: false,
         }

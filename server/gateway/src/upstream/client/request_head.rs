@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use crate::protocol::http1::{self, BodyFraming};
 
 /// Nearly all requests have one, for gzip.
-pub type HeaderOverrides = SmallVec<[(HeaderName, HeaderValue); 1]>;
+pub type HeaderOverrides = SmallVec<(HeaderName, HeaderValue), 1>;
 
 pub struct RequestHead<'h> {
     pub method: &'h Method,

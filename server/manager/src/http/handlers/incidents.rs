@@ -250,7 +250,7 @@ async fn change(write: &WriteRequest, command: IncidentCommand) -> Result<Respon
             .caller
             .require_owner(fleet, state.team_of_incident(id))?;
     }
-    let fingerprint = postcard::to_stdvec(&command).unwrap_or_default();
+    let fingerprint = postcard::to_vec(&command).unwrap_or_default();
     let command = Command::Incident(Box::new(command));
     let written = write.propose(&[b"incident", &fingerprint], command).await?;
     let view = write.view().await?;

@@ -44,12 +44,10 @@ pub fn apply(row: &Operation, operation: &mut Value, common: &Value, schemas: &V
         add_integer_maximums(body);
         // An optional body may be omitted, but may not be `null`.
         if let Some(schema) = body.pointer_mut("/content/application~1json/schema")
-            && let Some(given) = schema
-                .get("oneOf")
-                .and_then(|variants| variants.get(1))
-                .cloned()
+            && let Some(variants) = schema.get("oneOf").and_then(Value::as_array)
+            && let Some(given) = variants.iter().find(|variant| variant["type"] != "null")
         {
-            *schema = given;
+            *schema = given.clone();
         }
     }
     let has = |name: &str| parameters.iter().any(|it| it == name);
@@ -162,8 +160,8 @@ fn complete_responses(
 ) {
     let responses = responses.as_object_mut().expect("answers");
     for status in implied_statuses {
-        let description = responses.entry(status.to_string());
-        description.or_insert_with(|| json!({ "description": "" }));
+        let response = responses.entry(status.to_string());
+        response.or_insert_with(|| json!({}));
     }
     for (status, response) in responses.iter_mut() {
         let schema = &response["content"]["application/json"]["schema"]["$ref"];
@@ -177,7 +175,7 @@ fn complete_responses(
         if has_etag && status == "200" && response["headers"]["ETag"].is_null() {
             response["headers"] = json!({ "ETag": { "$ref": "#/components/headers/ETag" } });
         }
-        if response["description"] != "" {
+        if response.get("description").is_some() {
             continue;
         }
         let shared = SHARED_RESPONSES

@@ -159,7 +159,9 @@ fn build_server_config(pem: &CertificatePem) -> anyhow::Result<ServerConfig> {
     );
     let key = PrivateKeyDer::from_pem_slice(pem.key_pem.as_bytes())
         .context("https_key_file has no private key in PEM")?;
-    let mut config = ServerConfig::builder()
+    let provider = Arc::new(krakend_connect::crypto_provider());
+    let mut config = ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_single_cert(chain, key)
         .context("https_certificate_file and https_key_file do not match")?;

@@ -122,7 +122,7 @@ async fn start_uploads(
 ) -> Result<Vec<ReportingFleet>> {
     let pool = SamplePool::new(NodeTraffic::REFERENCE, MINUTE * SAMPLE_MINUTES as u32);
     let example = CompactSample::from(&pool.choose(&mut rand::rng()));
-    let sample_bytes = postcard::to_stdvec(&example)?.len() as u64;
+    let sample_bytes = postcard::to_vec(&example)?.len() as u64;
     let nodes = (FLEETS * FLEET_NODES) as u64;
     let per_node = (disk_bytes + disk_bytes / 20).div_ceil(sample_bytes * nodes);
     let backlog = SampleBacklog {

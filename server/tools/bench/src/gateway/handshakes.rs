@@ -22,7 +22,9 @@ pub async fn measure(
 ) -> Result<LoadMetrics> {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(identity.certificate.clone())?;
-    let mut config = rustls::ClientConfig::builder()
+    let provider = Arc::new(krakend_connect::crypto_provider());
+    let mut config = rustls::ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)
         .with_no_client_auth();
     config.resumption = Resumption::disabled();

@@ -25,7 +25,7 @@ pub struct RsaIdentity {
 
 impl RsaIdentity {
     pub fn generate(dir: &Path) -> Result<Self> {
-        let der = rsa::PrivateKey::new(&mut rand010::rng(), 2_048)?.to_pkcs8_der()?;
+        let der = rsa::PrivateKey::new(&mut rand::rng(), 2_048)?.to_pkcs8_der()?;
         let key = KeyPair::from_pkcs8(der.as_bytes()).map_err(|error| anyhow!("{error}"))?;
         let signer = rcgen::KeyPair::from_pkcs8_der_and_sign_algo(
             &PrivatePkcs8KeyDer::from(der.as_bytes()),

@@ -8,8 +8,8 @@ use krakend_gossip::{
     GossipConfig, GossipEngine, GossipEngineOptions, KeyRing, MemberEvent, MemberIdentity,
     MemberRole, MemberState, PacketKey,
 };
-use rand010::rngs::StdRng;
-use rand010::{RngExt, SeedableRng};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 
 /// A min-heap entry: the virtual time in milliseconds, a sequence number that breaks ties, and a member index or packet slot.
 type ScheduledEvent = Reverse<(u64, u64, usize)>;

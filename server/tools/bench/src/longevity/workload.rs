@@ -10,7 +10,7 @@ use krakend_domain::{
     NodeCertificateInfo, NodeProfile, SampleStreamId, SecretId, StatisticsSample, TokenRecord,
     TokenRole, VersionPublication,
 };
-use rand::{Rng, RngCore, SeedableRng, rngs::StdRng};
+use rand::{Rng, RngExt, SeedableRng, rngs::StdRng};
 use uuid::Uuid;
 
 use crate::commands::{AUTHOR, digest_of, node_id, registration};

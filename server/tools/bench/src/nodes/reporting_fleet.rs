@@ -28,7 +28,7 @@ impl ReportingFleet {
         samples: &SampleSource,
         backlog: SampleBacklog,
     ) -> Result<Self> {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = krakend_connect::crypto_provider().install_default();
         let token = create_join_token(managers, fleet, FLEET_NODES).await?;
         let token = JoinToken::parse(&token).map_err(|error| anyhow!("the token: {error}"))?;
         let leader = managers.leader().await?;

@@ -14,7 +14,7 @@ use krakend_proto::node::node_message::Message as OutboundMessage;
 use krakend_proto::node::{self as wire, NodeMessage};
 use krakend_proto::tls::{TlsMaterial, TrustedTime, client_config};
 use krakend_proto::{encode_sample, time_until_upload};
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 use rcgen::{CertificateParams, KeyPair};
 use tokio::sync::mpsc;
 use tokio::time::Instant;

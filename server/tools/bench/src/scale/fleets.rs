@@ -86,7 +86,7 @@ pub fn plan(count: usize) -> Vec<FleetPlan> {
 pub fn hours_to_fill(fleets: &[FleetPlan], bytes: u64) -> Result<u64> {
     let mut hour_bytes = 0;
     for fleet in fleets {
-        hour_bytes += postcard::to_stdvec(&CompactSample::from(&fleet.traffic.hour))?.len() as u64;
+        hour_bytes += postcard::to_vec(&CompactSample::from(&fleet.traffic.hour))?.len() as u64;
     }
     Ok(MAX_HISTORY_HOURS.min(bytes / hour_bytes + 2))
 }

@@ -89,7 +89,7 @@ struct Benchmark<'a> {
 /// # Errors
 /// A manager does not start or rejects a request. Data and logs are then retained.
 pub async fn run(arguments: &ScaleArguments) -> Result<()> {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = krakend_connect::crypto_provider().install_default();
     krakend_system::open_files::raise_open_file_limit();
     let report = in_run_dir(&arguments.run.dir, "scale", async |dir: &Path| {
         measure(arguments, dir).await

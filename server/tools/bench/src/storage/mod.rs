@@ -244,8 +244,8 @@ impl SideBySide {
             ("sample at 300 requests/s, kB", FLEET_NODES as u32),
         ] {
             let sample = NodeTraffic::REFERENCE.sample(SAMPLE_PERIOD * nodes, &mut rng);
-            let released = postcard::to_stdvec(&sample)?.len();
-            let ours = postcard::to_stdvec(&CompactSample::from(&sample))?.len();
+            let released = postcard::to_vec(&sample)?.len();
+            let ours = postcard::to_vec(&CompactSample::from(&sample))?.len();
             self.record(quantity, released as f64 / 1e3, ours as f64 / 1e3);
         }
         Ok(())

@@ -1,3 +1,3 @@
 module gocloud.dev
 
-go 1.25.0
+go 1.27

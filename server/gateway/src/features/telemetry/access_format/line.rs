@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderValue, Version};
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use krakend_routing::escape;
 use serde_json::Value;
 
@@ -45,7 +45,7 @@ impl RequestObserver for PendingLine {
         for segment in &self.log.pattern.segments {
             match segment {
                 Segment::Text(text) => line.push_str(text),
-                Segment::Time(format) => line.push_str(&format.format(&Zoned::now())),
+                Segment::Time(format) => line.push_str(&format.format(&ZonedDateTime::now())),
                 Segment::Field(variable, format) => match self.value(variable, request) {
                     Some(value) => value.append_to(&mut line, format),
                     None if format.is_json => line.push_str("null"),

@@ -344,7 +344,7 @@ fn signed_cookie(
     value: &impl Serialize,
     lifetime: Duration,
 ) -> String {
-    let payload = URL_SAFE_NO_PAD.encode(postcard::to_stdvec(value).unwrap_or_default());
+    let payload = URL_SAFE_NO_PAD.encode(postcard::to_vec(value).unwrap_or_default());
     let value = cookie::sign(&api.trust.ring(), name, &payload);
     let secure = if cookie::is_https(api, headers) {
         "; Secure"

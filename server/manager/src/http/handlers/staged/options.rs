@@ -97,12 +97,12 @@ pub fn fingerprint(rollout_options: &RolloutOptions, judge_options: &JudgeOption
     let mut bytes = Vec::new();
     if rollout_options.wants_stages() {
         bytes.extend(
-            postcard::to_stdvec(&(&rollout_options.policy, &rollout_options.urgent))
+            postcard::to_vec(&(&rollout_options.policy, &rollout_options.urgent))
                 .unwrap_or_default(),
         );
     }
     if *judge_options != JudgeOptions::default() {
-        bytes.extend(postcard::to_stdvec(judge_options).unwrap_or_default());
+        bytes.extend(postcard::to_vec(judge_options).unwrap_or_default());
     }
     bytes
 }
