@@ -156,6 +156,7 @@ fn ensure_peer(
         description,
         sources,
         flags: &[],
+        environment: &[],
     })?
     .with_context(|| {
         format!("there is no go on the PATH to build {description}: install Go, then try again")

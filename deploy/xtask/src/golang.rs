@@ -18,6 +18,7 @@ pub struct GoProgram {
     pub sources: &'static str,
     /// Additional flags for `go build`.
     pub flags: &'static [&'static str],
+    pub environment: &'static [(&'static str, &'static str)],
 }
 
 /// Returns the path of the binary, building it if its sources have changed. Returns `None` if a build is needed and Go is
@@ -44,6 +45,7 @@ pub fn ensure(program: &GoProgram) -> Result<Option<PathBuf>> {
         // Neither setting changes the generated code, and both save the compiler time.
         .env("GOGC", "400")
         .args(["build", "-trimpath", "-gcflags=all=-dwarf=false"])
+        .envs(program.environment.iter().copied())
         .args(program.flags)
         .arg("-o")
         .arg(&temp_path)

@@ -29,5 +29,7 @@ pub fn ensure() -> Result<Option<PathBuf>> {
         description: "the reference KrakenD",
         sources: "server/tools/reference-krakend",
         flags: &["-ldflags", VERSION_FLAG],
+        // KrakenD 2.13 is built with an earlier Go, whose `encoding/json` treats bad input differently.
+        environment: &[("GOEXPERIMENT", "nojsonv2")],
     })
 }

@@ -146,7 +146,7 @@ async fn wait_for_review(stages: &TestFleet) -> Result<String> {
 
 async fn wait_for_warned_fleets(stages: &TestFleet, expected: &[&str]) -> Result<()> {
     until("the fleets are told", TIMEOUT, || async {
-        let list = stages.get("/v1/incidents?team=orders&state=open").await?;
+        let list = stages.get("/v1/incidents?team=orders&open=true").await?;
         let incidents = list["incidents"].as_array().context("incidents")?.iter();
         let warnings = incidents.filter(|incident| incident["kind"] == "source-rolled-back");
         let mut fleets = Vec::from_iter(warnings.filter_map(|incident| incident["fleet"].as_str()));
