@@ -80,14 +80,26 @@ impl ServingVersionSender {
     ) -> Result<(), Status> {
         self.access.send_changes(context, out).await?;
         self.knows_fleet_is_empty = true;
-        let is_newer = context.group.inspect(|state| {
-            let order = self.due_order(state);
-            order.is_some_and(|it| (state.meta().epoch, it.generation) > self.applied_order)
-        });
-        if is_newer {
+        let is_due = context
+            .group
+            .inspect(|state| self.is_due_without_leader(state));
+        if is_due {
             self.send(context, out).await?;
         }
         Ok(())
+    }
+
+    /// A node that serves a version from before a restore waits for a leader, because only a leader
+    /// can record for the restore's review that the node goes back.
+    fn is_due_without_leader(&self, state: &ClusterState) -> bool {
+        let epoch = state.meta().epoch;
+        let (applied_epoch, _) = self.applied_order;
+        let has_version = self.version.is_some_and(|(number, _)| number > 0);
+        if has_version && applied_epoch < epoch {
+            return false;
+        }
+        self.due_order(state)
+            .is_some_and(|order| (epoch, order.generation) > self.applied_order)
     }
 
     async fn send(
@@ -129,5 +141,38 @@ impl ServingVersionSender {
             }
         };
         (self.is_supported && is_due).then_some(order)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use krakend_domain::{GatewayKind, RolloutOptions};
+
+    use super::*;
+    use crate::test_support::{NODE, TestGroup};
+
+    #[test]
+    fn without_a_leader_a_node_keeps_its_version_from_an_earlier_epoch() {
+        let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
+        group.publish(RolloutOptions::default());
+        let is_due = |applied| {
+            let hello = wire::Hello {
+                takes_serving: true,
+                applied,
+                ..wire::Hello::default()
+            };
+            ServingVersionSender::new(NODE, FleetName::default_fleet(), &hello)
+                .is_due_without_leader(&group.state)
+        };
+        let unknown_version = |epoch| wire::Acknowledgement {
+            epoch,
+            number: 3,
+            digest: vec![3; 32].into(),
+            ..wire::Acknowledgement::default()
+        };
+        let epoch = group.state.meta().epoch;
+        assert!(is_due(None), "a node without a version gets one");
+        assert!(is_due(Some(unknown_version(epoch))));
+        assert!(!is_due(Some(unknown_version(epoch - 1))));
     }
 }
