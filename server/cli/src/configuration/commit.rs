@@ -111,6 +111,10 @@ mod tests {
 
     #[test]
     fn only_the_repository_can_show_that_a_commit_is_older() {
+        if krakend_test_tools::find_on_path("git").is_none() {
+            krakend_test_tools::skip("no git on the PATH");
+            return;
+        }
         let repository = tempfile::tempdir().expect("a directory");
         let git = |arguments: &str| {
             let mut git = Command::new("git");
