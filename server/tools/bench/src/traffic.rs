@@ -62,6 +62,11 @@ impl NodeTraffic {
         self.sample_with(&Vec::from_iter(chosen.iter().map(requests_of)), rng)
     }
 
+    /// Returns the paths of the endpoints that the samples name.
+    pub fn paths(&self) -> impl Iterator<Item = String> {
+        (1..=self.endpoints).map(|rank| path(self.first_name + rank))
+    }
+
     /// Returns a configuration with the endpoints that the samples name.
     pub fn document(&self, name: &str) -> serde_json::Value {
         let endpoint = |rank| {

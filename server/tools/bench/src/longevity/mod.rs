@@ -2,6 +2,7 @@
 //! node through as many versions. It fails if a size neither levels off nor has a documented limit.
 
 mod aging_manager;
+mod catalog;
 mod node_directory;
 mod verdict;
 mod workload;
@@ -200,6 +201,10 @@ mod tests {
             "idempotency key",
         ] {
             assert!(level.contains(&kind), "{kind}\n{table}");
+        }
+        for kind in ["endpoint", "day of keys' usage"] {
+            let is_measured = report.sizes.iter().any(|size| size.name == kind);
+            assert!(is_measured, "{kind}\n{table}");
         }
     }
 }

@@ -50,7 +50,9 @@ pub fn judge_records(kind: &str, growth: Growth) -> Verdict {
         "incident" => return Verdict::Limited("3,000 incidents"),
         "version" | "version history" => return Verdict::Limited("10,000 for each fleet"),
         "all-time totals" => return Verdict::Limited("20,000 endpoints for each fleet"),
-        "bundle" | "file" | "access entry" | "usage of a key" => 105,
+        "endpoint" => return Verdict::Limited("2,000 removed endpoints for each fleet"),
+        "bundle" | "file" | "source" | "access entry" | "usage of a key" => 105,
+        "day of keys' usage" => 405,
         _ => DEFAULT_SETTLING_DAYS,
     };
     if growth.middle_day < settling_days {

@@ -1,4 +1,5 @@
-//! Plans what a company does in each hour: traffic, versions, pod churn, incidents, tokens and keys.
+//! Plans what a company does in each hour: traffic, versions, pod churn, incidents, tokens, keys
+//! and their usage.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use krakend_domain::{
 use rand::{Rng, RngExt, SeedableRng, rngs::StdRng};
 use uuid::Uuid;
 
+use super::catalog::CatalogWorkload;
 use crate::commands::{AUTHOR, digest_of, node_id, registration};
 use crate::traffic::NodeTraffic;
 
@@ -69,9 +71,21 @@ impl Workload {
             11 => commands.extend(end_incidents(state)),
             12 => commands.extend(self.create_tokens()),
             13 => commands.extend(self.change_access()),
+            14 => commands.extend(self.catalog(state).index_serving_version()),
+            15 => commands.extend(self.catalog(state).record_last_requests()),
+            16 => commands.push(self.catalog(state).record_key_usage()),
             _ => {}
         }
         commands
+    }
+
+    fn catalog<'a>(&'a self, state: &'a ClusterState) -> CatalogWorkload<'a> {
+        CatalogWorkload {
+            state,
+            fleet: &self.fleet,
+            traffic: &self.traffic,
+            now_ms: self.now_ms,
+        }
     }
 
     fn start_pod(&mut self) -> [Command; 4] {
