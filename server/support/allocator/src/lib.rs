@@ -53,4 +53,14 @@ mod tests {
         set_purge_mode(PurgeMode::Immediate);
         assert_eq!(delay_ms(), 0);
     }
+
+    #[test]
+    #[expect(unsafe_code, reason = "calls a C function")]
+    fn mimalloc_uses_no_transparent_huge_pages() {
+        // SAFETY: this reads one integer.
+        let allowed =
+            unsafe { libmimalloc_sys::mi_option_get(libmimalloc_sys::mi_option_allow_thp) };
+        assert_eq!(allowed, 0);
+        assert!(rustix::thread::transparent_huge_pages_are_disabled().expect("prctl"));
+    }
 }

@@ -1,10 +1,7 @@
-//! Process-wide settings of the kernel and the C library.
+//! Process-wide settings of the C library.
 
 /// Applies the settings that both programs need. Call it before any thread starts.
 pub fn prepare_process() {
-    // mimalloc requests 2 MiB pages. Zeroing them costs a third of the Raft thread's time, and they stay
-    // mostly unused after a large configuration is freed. The call fails only on kernels without them.
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
     #[cfg(target_env = "gnu")]
     if cfg!(target_feature = "crt-static") {
         use_builtin_name_services();
