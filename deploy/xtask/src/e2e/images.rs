@@ -57,18 +57,20 @@ pub fn write_stand_in(
     let library_dir = format!("usr/lib/{}-linux-gnu", std::env::consts::ARCH);
     let mut ldd = Command::new("ldd");
     ldd.arg(&program)
-        .env("LD_LIBRARY_PATH", unpacked.join(library_dir));
+        .env("LD_LIBRARY_PATH", unpacked.join(&library_dir));
     // `ldd` fails for a static program.
     let libraries = run::capture(&mut ldd).unwrap_or_default();
-    for library in libraries
-        .split_whitespace()
-        .filter(|word| word.starts_with('/'))
-        .map(Path::new)
-    {
-        let path_in_image = library
-            .strip_prefix(&unpacked)
-            .or_else(|_| library.strip_prefix("/"))?;
-        install(library, &path_in_image.to_string_lossy())?;
+    for line in libraries.lines() {
+        match line.split_whitespace().collect::<Vec<_>>()[..] {
+            // The image has no `ld.so.cache`, so its loader searches only the default directories.
+            [library, "=>", path, ..] if path.starts_with('/') => {
+                install(Path::new(path), &format!("{library_dir}/{library}"))?;
+            }
+            [loader, ..] if loader.starts_with('/') => {
+                install(Path::new(loader), loader.trim_start_matches('/'))?;
+            }
+            _ => {}
+        }
     }
 
     let release = ReleaseMetadata::read(VERSION)?;
