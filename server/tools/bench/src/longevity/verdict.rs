@@ -51,7 +51,7 @@ pub fn judge_records(kind: &str, growth: Growth) -> Verdict {
         "version" | "version history" => return Verdict::Limited("10,000 for each fleet"),
         "all-time totals" => return Verdict::Limited("20,000 endpoints for each fleet"),
         "endpoint" => return Verdict::Limited("2,000 removed endpoints for each fleet"),
-        "bundle" | "file" | "source" | "access entry" | "usage of a key" => 105,
+        "bundle" | "file" | "access entry" | "usage of a key" => 105,
         "day of keys' usage" => 405,
         _ => DEFAULT_SETTLING_DAYS,
     };
