@@ -77,11 +77,11 @@ pub(super) fn check(detection: &mut Detection<'_>) {
         let mut cause = IncidentCause::new(CauseKind::Certificate, "certificate", summary);
         // Only a certificate that was invalid when its version arrived can be the version's fault.
         if !certificate.is_valid_at(applied_ms) && node.joined_ms + 1_000 < applied_ms {
-            let version = detection
-                .context
-                .blame(&Onset::within(applied_ms..applied_ms + 1), |impact| {
-                    impact.changes_listener()
-                });
+            let version = detection.context.blame(
+                &Onset::within(applied_ms..applied_ms + 1),
+                None,
+                |impact| impact.changes_listener(),
+            );
             cause = version.map_or(cause, |number| version_cause(number, Some(summary)));
             alarm = alarm.version(version);
         }

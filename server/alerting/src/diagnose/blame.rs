@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use krakend_domain::{ChangeImpact, Millis, VersionRecord};
 
-use crate::FleetContext;
+use crate::{EndpointName, FleetContext};
 
 impl FleetContext<'_> {
     /// The period in which nodes switched to a version. Each batch of a rollout can be the one whose
@@ -19,23 +19,38 @@ impl FleetContext<'_> {
 
     /// The first version that arrived while the problem began, and whose diff can affect the
     /// subject. A later one may be the attempt at a repair. A fleet's first version has no diff.
+    ///
+    /// A diff counts an endpoint that it does not list as changed, because a node may have its own
+    /// value for a variable in the path. That does not apply to a `served_endpoint`, which a serving
+    /// document lists: a diff without it is older than the endpoint.
     pub(crate) fn blame(
         self,
         onset: &Range<Millis>,
+        served_endpoint: Option<&EndpointName>,
         can_affect: impl Fn(&ChangeImpact) -> bool,
     ) -> Option<u64> {
         let suspects = self.served_versions().filter(|version| {
             let arrival = self.arrival(version);
+            if arrival.start >= onset.end || onset.start >= arrival.end {
+                return false;
+            }
             let replaced = self.state.replaced_version(self.fleet, version.number);
-            arrival.start < onset.end
-                && onset.start < arrival.end
-                && self
-                    .state
-                    .version(self.fleet, replaced)
-                    .is_some_and(|replaced| {
-                        can_affect(&self.configurations.impact(replaced, version))
-                    })
+            let Some(replaced) = self.state.version(self.fleet, replaced) else {
+                return false;
+            };
+            if let Some(endpoint) = served_endpoint
+                && self.lacks_endpoint(replaced, endpoint)
+                && self.lacks_endpoint(version, endpoint)
+            {
+                return false;
+            }
+            can_affect(&self.configurations.impact(replaced, version))
         });
         suspects.last().map(|version| version.number)
+    }
+
+    fn lacks_endpoint(self, version: &VersionRecord, endpoint: &EndpointName) -> bool {
+        let outline = self.configurations.outline(version);
+        outline.is_some_and(|outline| !outline.contains_key(endpoint))
     }
 }

@@ -118,10 +118,16 @@ impl<'a> Explainer<'a> {
         } else {
             None
         };
+        let served_endpoint = symptom
+            .endpoint
+            .as_ref()
+            .filter(|endpoint| !endpoint.is_pseudo() && self.detection.served.contains(endpoint));
         let version = self
             .detection
             .context
-            .blame(&symptom.onset, |impact| can_affect(impact, symptom, source));
+            .blame(&symptom.onset, served_endpoint, |impact| {
+                can_affect(impact, symptom, source)
+            });
         Explanation {
             observed,
             guess,

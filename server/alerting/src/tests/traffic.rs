@@ -135,7 +135,10 @@ impl ConfigurationReader for TestVersions {
 
     fn impact(&self, old: &VersionRecord, new: &VersionRecord) -> Arc<ChangeImpact> {
         let versions = &self.0[old.number as usize..new.number as usize];
-        let impacts = PATHS.into_iter().chain([NO_ROUTE]).map(|path| {
+        // Like a real diff, it lists only the endpoints of the two documents.
+        let documents = [old, new].map(|version| &self.0[version.number as usize - 1]);
+        let paths = documents.iter().flat_map(|document| &document.paths);
+        let impacts = paths.copied().chain([NO_ROUTE]).map(|path| {
             let is_changed = versions
                 .iter()
                 .any(|version| version.changed.contains(&path));

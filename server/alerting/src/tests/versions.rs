@@ -73,6 +73,26 @@ fn a_version_is_blamed_only_if_it_came_right_before_the_failures_and_changed_the
 }
 
 #[test]
+fn a_version_that_is_older_than_an_endpoint_is_not_blamed_for_its_failures() {
+    let without_users = |changed| TestVersion {
+        paths: PATHS[..3].into(),
+        ..changing(changed)
+    };
+    for second in (0..60).step_by(10) {
+        let mut leader = TestLeader::new();
+        leader.publish(without_users("/users"));
+        leader.serve(10 * MINUTE_MS + second * 1_000, &healthy()[..3]);
+        leader.publish(without_users("/orders/a"));
+        leader.serve(STEP_MS, &healthy()[..3]);
+        leader.publish(changing("/users"));
+        leader.serve(3 * MINUTE_MS, &users_fail());
+        let incident = leader.only_incident(AlarmKind::EndpointFailing);
+        assert_eq!(incident.version, Some(4), "{second}");
+        assert_eq!(leader.rollback_target(), Some(3), "{second}");
+    }
+}
+
+#[test]
 fn a_version_is_blamed_in_the_first_minute_that_has_samples() {
     for second in (0..60).step_by(10) {
         let mut leader = TestLeader::new();
