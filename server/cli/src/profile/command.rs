@@ -166,6 +166,8 @@ fn profile_from_flags(
         Some(file) if is_flag && krakend_settings::is_stdio(file) => {
             bail!("a profile cannot read standard input: name a file")
         }
+        // A shell leaves the `~` of `--token-file=~/token` alone. It is expanded at each use.
+        Some(file) if is_flag && file.starts_with("~") => Ok(Some(file.clone())),
         Some(file) if is_flag => Ok(Some(std::path::absolute(file)?)),
         _ => Ok(None),
     };
@@ -246,6 +248,22 @@ mod tests {
     struct ProfilesArgs {
         #[command(subcommand)]
         command: ProfilesCommand,
+    }
+
+    #[test]
+    fn a_new_profile_has_absolute_paths_except_those_in_the_home_directory() {
+        let mut options = ClientOptions {
+            server: vec!["http://a:9897".into()],
+            token_file: Some("~/token".into()),
+            ca_file: Some("ca.pem".into()),
+            ..ClientOptions::default()
+        };
+        options.flags.server = true;
+        options.flags.token_file = true;
+        options.flags.ca_file = true;
+        let profile = profile_from_flags(&options, None).expect("a profile");
+        assert_eq!(profile.token_file, options.token_file);
+        assert_eq!(profile.ca_file, std::path::absolute("ca.pem").ok());
     }
 
     #[test]
