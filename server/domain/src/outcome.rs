@@ -157,7 +157,7 @@ pub enum CommandError {
         total: u32,
     },
     #[error(
-        "the fleet has {}: {}. Move nodes with a join token of another fleet, or remove them with `krakend-cluster-manager nodes remove`", crate::plural(.total, "node"), nodes.join(", ")
+        "the fleet has {}: {}. Move nodes with a join token of another fleet, or remove them with `krakend-cluster-manager nodes remove`. A stopped node counts for as long as it holds its seat", crate::plural(.total, "node"), nodes.join(", ")
     )]
     FleetInUse {
         /// The names of the fleet's first few nodes.
