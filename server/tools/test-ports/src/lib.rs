@@ -156,7 +156,7 @@ mod tests {
     #[test]
     fn a_port_can_be_bound_at_once_while_other_threads_start_programs() {
         let finished = AtomicBool::new(false);
-        let busy_ports: Vec<u16> = std::thread::scope(|scope| {
+        let busy_ports = std::thread::scope(|scope| {
             for _ in 0..4 {
                 scope.spawn(|| {
                     while !finished.load(Ordering::Relaxed) {
@@ -164,12 +164,14 @@ mod tests {
                     }
                 });
             }
-            let busy_ports = (0..500)
-                .map(|_| reserve())
-                .filter(|port| TcpListener::bind(loopback(*port)).is_err())
-                .collect();
+            // The scope waits for the other threads, so they must also end after a panic.
+            let prober = scope.spawn(|| {
+                let ports = (0..500).map(|_| reserve());
+                Vec::from_iter(ports.filter(|port| TcpListener::bind(loopback(*port)).is_err()))
+            });
+            let busy_ports = prober.join();
             finished.store(true, Ordering::Relaxed);
-            busy_ports
+            busy_ports.expect("free ports")
         });
         assert!(busy_ports.is_empty(), "still in use: {busy_ports:?}");
     }
