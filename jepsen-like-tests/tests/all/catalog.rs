@@ -148,6 +148,10 @@ async fn a_key_has_its_usage_through_a_rotation_and_a_review_names_the_callers_o
     );
     ensure!(!export.contains("acme"), "{export}");
     fleet.run("api-keys export nobody", 1).await?;
+    assert_contains(
+        &fleet.run("api-keys export --since 500d", 1).await?,
+        &["the period has 500 days"],
+    );
 
     fleet.run("fleets policy --verify 10m", 0).await?;
     let output = team.publish(&fleet, &order_endpoints()[..1], "", 0).await?;
@@ -195,6 +199,8 @@ async fn a_removal_shows_the_use_of_a_path_with_a_variable_or_a_renamed_paramete
     write(&["/${BASE}/used", "/${BASE}/idle", "/carts/{cart}", "/idle"])?;
     fleet.run(&publish, 0).await?;
     assert_eq!(listed_paths(&fleet, "unused_days=30").await?, ["/idle"]);
+    let successor = "GET /carts/{cart} now gets its requests";
+    wait_for_output(&fleet, "endpoints show /carts/{id}", successor).await?;
     write(&["/other"])?;
     assert_contains(
         &fleet.run(&publish, 0).await?,
@@ -263,6 +269,9 @@ async fn a_restore_brings_back_the_history_but_no_role_that_was_taken_away() -> 
         &fleet.run("endpoints show /orders/export", 0).await?,
         &["acme", "11111111", "its restore at"],
     );
+    for command in ["api-keys --order requests", "api-keys show later"] {
+        assert_contains(&fleet.run(command, 0).await?, &["its restore at"]);
+    }
     assert_contains(
         &fleet.run("config diff 2 1", 0).await?,
         &["was called by acme", "callers: ", "its restore at"],

@@ -128,6 +128,10 @@ pub struct ApiKeyList {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub recent_since: Option<String>,
+    /// The last restore after `recent_since`, if any. The requests between its backup and this time are missing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub restored_at: Option<String>,
     /// Pass as `cursor` for the next page; absent on the last.
     pub next_cursor: Option<String>,
 }

@@ -61,6 +61,8 @@ pub struct EndpointDetails {
     pub requests_known_since: String,
     /// The running nodes that serve another version, such as canaries and those that refuse the serving one.
     pub nodes_on_other_versions: u64,
+    /// The method and path of the endpoint that now gets and counts the requests of this removed one, if any does.
+    pub successor: Option<String>,
     pub backends: Vec<EndpointBackend>,
     /// The objectives that cover it.
     pub objectives: Vec<Objective>,
@@ -97,6 +99,17 @@ pub struct EndpointChange {
     pub commit: Option<String>,
     /// Its first 120 characters.
     pub message: String,
+}
+
+impl EndpointDetails {
+    /// Explains why a removed endpoint may look unused while its requests still arrive.
+    #[must_use]
+    pub fn describe_successor(&self) -> Option<String> {
+        let successor = self.successor.as_ref()?;
+        Some(format!(
+            "{successor} now gets its requests, and counts them"
+        ))
+    }
 }
 
 impl Endpoint {

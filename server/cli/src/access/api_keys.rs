@@ -269,10 +269,9 @@ fn format_list(list: &api::ApiKeyList, fleet: &str) -> String {
         );
     }
     if let Some(since) = &list.recent_since {
-        return format!(
-            "{}\n\nThe counts begin at {since}.",
-            format_load(&list.api_keys)
-        );
+        let mut notes = vec![format!("The counts begin at {since}.")];
+        notes.extend(list.restored_at.as_deref().map(api::describe_usage_gap));
+        return format!("{}\n\n{}", format_load(&list.api_keys), notes.join("\n"));
     }
     let mut table = table(&[
         "name",

@@ -126,6 +126,7 @@ fn format_details(details: &KeyDetails, fleet: &str) -> String {
     if let Some(usage) = &details.usage {
         sections.push(format_days(usage));
         sections.extend(format_endpoints(usage));
+        sections.extend(usage.approximations());
     }
     without_control_characters(&sections.join("\n\n"))
 }
@@ -171,7 +172,6 @@ fn format_endpoints(usage: &api::ApiKeyUsage) -> Option<String> {
     if usage.endpoints.len() > MAX_LISTED_ENDPOINTS {
         lines.push("`--output json` lists more.".into());
     }
-    lines.extend(usage.approximations());
     Some(lines.join("\n"))
 }
 

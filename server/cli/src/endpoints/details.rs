@@ -33,6 +33,9 @@ fn format_facts(details: &api::EndpointDetails) -> String {
         Some(protection) => rows.push(("Protection", protection.to_string())),
         None => rows.push(("Status", "removed".into())),
     }
+    if let Some(successor) = details.describe_successor() {
+        rows.push(("Successor", successor));
+    }
     for backend in &details.backends {
         let hosts = backend.hosts.join(", ");
         rows.push((

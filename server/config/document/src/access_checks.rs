@@ -1,5 +1,6 @@
 //! Finds the settings that decide who may call, as opposed to those that limit what anybody may do.
 
+use krakend_forwarded::{IpNet, parse_network};
 use serde_json::Value;
 
 use crate::protection::{is_in_effect, is_on, listed_fields, requires_client_certificate};
@@ -34,7 +35,10 @@ pub fn service_access_checks(service: &Value) -> Vec<&'static str> {
     checks
 }
 
+/// Whether the networks together have all of IPv4 or all of IPv6.
 fn lists_every_address(filter: &Value) -> bool {
-    let ranges = listed_fields(filter, "CIDR");
-    ranges.iter().any(|range| range.trim().ends_with("/0"))
+    let listed = listed_fields(filter, "CIDR").into_iter();
+    let networks = Vec::from_iter(listed.filter_map(|text| parse_network(text.trim())));
+    let merged = IpNet::aggregate(&networks);
+    merged.iter().any(|network| network.prefix_len() == 0)
 }

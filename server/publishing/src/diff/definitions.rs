@@ -7,6 +7,7 @@ use krakend_bundle::{has_reference, text_with_defaults};
 use krakend_document::{backends, endpoint_key, member, service_access_checks};
 use krakend_domain::{CountedEndpoint, Digest};
 use krakend_gateway::url_pattern_label;
+use krakend_routing::{RouteIndex, RoutePattern};
 use serde_json::{Value, json};
 
 use super::hosts::host_sets;
@@ -72,6 +73,21 @@ pub fn endpoint_definitions(document: Value) -> EndpointDefinitions {
     definitions
 }
 
+/// The endpoint that now gets the requests of a removed one, such as a wildcard above it.
+pub fn successor_of(
+    removed: &CountedEndpoint,
+    definitions: &EndpointDefinitions,
+) -> Option<CountedEndpoint> {
+    if definitions.contains_key(removed) {
+        return None;
+    }
+    let endpoints = definitions.keys().cloned();
+    let keys = Vec::from_iter(endpoints.map(|endpoint| (endpoint.path, endpoint.method)));
+    let requests = RoutePattern::new(&removed.method, &removed.path);
+    let (path, method) = RouteIndex::new(keys.iter()).route_of(&requests)?;
+    Some(CountedEndpoint::new(method, path))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -86,6 +102,7 @@ mod tests {
     #[test]
     fn an_endpoint_is_open_unless_it_or_the_service_checks_who_calls() {
         let filter = |allow: bool| json!({"krakend-node/ip-filter": {"CIDR": ["10.0.0.0/8"], "allow": allow}});
+        let allowing = |networks: &[&str]| json!({"krakend-node/ip-filter": {"CIDR": networks, "allow": true}});
         let keys = json!({"auth/api-keys": {}});
         for (service, own, is_open) in [
             (json!({}), json!({}), true),
@@ -93,11 +110,12 @@ mod tests {
             (json!({"extra_config": keys}), json!({}), true),
             (json!({}), filter(true), false),
             (json!({}), filter(false), true),
-            (
-                json!({}),
-                json!({"krakend-node/ip-filter": {"CIDR": ["0.0.0.0/0"], "allow": true}}),
-                true,
-            ),
+            (json!({}), allowing(&["0.0.0.0/0"]), true),
+            (json!({}), allowing(&["128.0.0.0/1", " 0.0.0.0/1"]), true),
+            (json!({}), allowing(&["::/1", "8000::/1"]), true),
+            (json!({}), allowing(&["::ffff:0:0/96"]), true),
+            (json!({}), allowing(&["0.0.0.0/1", "128.0.0.0/2"]), false),
+            (json!({}), allowing(&["${OFFICE}"]), false),
             (json!({"extra_config": filter(true)}), json!({}), false),
             (json!({"extra_config": filter(false)}), json!({}), true),
             (json!({"tls": {"enable_mtls": true}}), json!({}), false),
@@ -117,6 +135,30 @@ mod tests {
             let access = definition(service.clone(), endpoint).protection.access;
             assert_eq!(access.is_empty(), is_open, "{service} {own}");
         }
+    }
+
+    #[test]
+    fn the_narrowest_route_that_covers_a_removed_endpoint_is_its_successor() {
+        let successor = |served: &[&str], method: &str, path: &str| {
+            let endpoints = Vec::from_iter(served.iter().map(|path| json!({"endpoint": path})));
+            let definitions = endpoint_definitions(json!({"endpoints": endpoints}));
+            let successor = successor_of(&CountedEndpoint::new(method, path), &definitions);
+            successor.map(|endpoint| endpoint.to_string())
+        };
+        let served = ["/v1/*", "/v1/orders/{id}"];
+        for (method, path, expected) in [
+            ("GET", "/v1/orders/legacy", Some("GET /v1/orders/{id}")),
+            ("GET", "/v1/orders/{order}", Some("GET /v1/orders/{id}")),
+            ("GET", "/v1/old", Some("GET /v1/*")),
+            ("GET", "/v1/orders/{id}", None),
+            ("GET", "/v2/old", None),
+            ("POST", "/v1/old", None),
+        ] {
+            let found = successor(&served, method, path);
+            assert_eq!(found.as_deref(), expected, "{method} {path}");
+        }
+        let found = successor(&["/__catchall"], "POST", "/old");
+        assert_eq!(found.as_deref(), Some("* /__catchall"));
     }
 
     #[test]

@@ -27,7 +27,7 @@ use serde_json::Value;
 pub use consequences::{Consequence, ConsequenceKind, FleetUsage, consequences};
 pub use declarable::declarable;
 pub use definitions::{
-    EndpointDefinition, EndpointDefinitions, counted_endpoint, endpoint_definitions,
+    EndpointDefinition, EndpointDefinitions, counted_endpoint, endpoint_definitions, successor_of,
 };
 pub use digests::{DocumentDigests, DocumentPart};
 pub use files::{file_diffs, list_lines};

@@ -15,7 +15,7 @@ use crate::ui::cell;
 use crate::ui::layout::PageHeader;
 use crate::ui::link_table::{heading, text_cell};
 use gloo_net::http::Method;
-use krakend_api::{ApiKey, ApiKeyList, ApiKeyStatus, Permission, UsageCounts};
+use krakend_api::{ApiKey, ApiKeyList, ApiKeyStatus, Permission, UsageCounts, describe_usage_gap};
 use leptos::prelude::*;
 
 const EMPTY_TEXT: &str = "No API keys. A key that you create here works within a second on the endpoints that have auth/api-keys, beside the keys in the configuration.";
@@ -72,6 +72,12 @@ pub fn ApiKeysPage(store: AppStore) -> impl IntoView {
             ),
         })
     };
+    let restore_gap = move || {
+        let remote = list.read();
+        let restored_at = remote.value.as_ref()?.restored_at.as_ref()?;
+        let gap = describe_usage_gap(&store.time_context().date(restored_at));
+        Some(view! { <p class="cell note" data-testid="usage-gap">{gap}</p> })
+    };
     let dialog = KeyDialog::new(store);
     let actions = view! {
         {export_link(store, String::new())}
@@ -82,6 +88,7 @@ pub fn ApiKeysPage(store: AppStore) -> impl IntoView {
     view! {
         <PageHeader store title="Access" middle=tabs(0) actions />
         {toolbar(store, "Filter by name or role", Some(period_control(store)))}
+        {restore_gap}
         <table class="table access-table keys-table" data-testid="api-keys">
             <thead><tr>
                 {sorting("Name", "", "name")}

@@ -65,6 +65,10 @@ fn page(store: AppStore, route: String) -> AnyView {
     };
     let other_versions =
         move || super::other_versions_notice(remote.read().value.as_ref()?.nodes_on_other_versions);
+    let successor = move || {
+        let warning = remote.read().value.as_ref()?.describe_successor()?;
+        Some(super::notice("successor", warning))
+    };
     let body = move || {
         if !is_loaded.get() {
             return view! { <div class="cell">{cell::placeholder(remote.read().failure.as_ref())}</div> }.into_any();
@@ -78,6 +82,7 @@ fn page(store: AppStore, route: String) -> AnyView {
         untrack(|| {
             view! {
             {other_versions}
+            {successor}
             {summary}
             {traffic::endpoint_charts(store)}
             <div class="row">{section("Changes", "endpoint-changes", CHANGE_COLUMNS.into(), changes)}</div>

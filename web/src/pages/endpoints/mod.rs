@@ -86,10 +86,14 @@ pub fn CatalogPage(store: AppStore) -> impl IntoView {
 
 fn other_versions_notice(node_count: u64) -> Option<AnyView> {
     let warning = krakend_api::describe_nodes_on_other_versions(node_count)?;
-    let notice = view! {
-        <p class="cell story notice" data-testid="other-versions"><MarkIcon mark=StatusMark::Unreachable /> <span>{warning} "."</span></p>
-    };
-    Some(notice.into_any())
+    Some(notice("other-versions", warning))
+}
+
+fn notice(testid: &'static str, warning: String) -> AnyView {
+    view! {
+        <p class="cell story notice" data-testid=testid><MarkIcon mark=StatusMark::Unreachable /> <span>{warning} "."</span></p>
+    }
+    .into_any()
 }
 
 fn list_url(store: AppStore) -> String {

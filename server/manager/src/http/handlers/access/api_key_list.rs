@@ -18,7 +18,7 @@ use super::{
     AccessListQuery,
     api_keys::to_api,
     bad_cursor,
-    usage::{PeriodQuery, known_since, to_api_counts},
+    usage::{PeriodQuery, known_since, restored_at, to_api_counts},
 };
 use crate::{
     clock::{group_time_ms, rfc3339},
@@ -121,6 +121,7 @@ fn by_name(
             .map(|record| to_api(list, record, now))
             .collect(),
         recent_since: None,
+        restored_at: None,
         next_cursor,
     })
 }
@@ -143,6 +144,7 @@ fn by_load(
             .map(|record| to_api(list, record, now))
             .collect(),
         recent_since: None,
+        restored_at: None,
         next_cursor,
     })
 }
@@ -174,7 +176,9 @@ fn with_load(
     for key in &mut page.api_keys {
         key.recent = counts_of(&key.name, key.id).map(to_api_counts);
     }
-    page.recent_since = Some(rfc3339(known_since(state, UsageKind::Totals, range)));
+    let since_ms = known_since(state, UsageKind::Totals, range);
+    page.recent_since = Some(rfc3339(since_ms));
+    page.restored_at = restored_at(state, since_ms);
     Ok(page)
 }
 

@@ -70,10 +70,16 @@ impl PeriodQuery {
             (Some(first), None) if first <= last => first,
             (None, None) => last.last(DEFAULT_DAYS).first,
             (None, Some(days)) if (1..=max_days).contains(&days) => last.last(days).first,
-            _ => {
-                let detail = format!(
-                    "give either `days` from 1 to {max_days}, or a `from` that is not after `to`"
-                );
+            (None, Some(days)) => {
+                let detail = format!("the period has {days} days: choose 1 to {max_days}");
+                return Err(ApiError::bad_request("bad-range", detail));
+            }
+            (Some(first), None) => {
+                let detail = format!("the period ends on {last}, before its start on {first}");
+                return Err(ApiError::bad_request("bad-range", detail));
+            }
+            (Some(_), Some(_)) => {
+                let detail = "give either `days` or `from`";
                 return Err(ApiError::bad_request("bad-range", detail));
             }
         };
@@ -102,7 +108,7 @@ pub fn known_since(state: &ClusterState, kind: UsageKind, range: DayRange) -> u6
 }
 
 /// The last restore, if it may have lost requests since `since_ms`.
-fn restored_at(state: &ClusterState, since_ms: u64) -> Option<String> {
+pub fn restored_at(state: &ClusterState, since_ms: u64) -> Option<String> {
     let restored_ms = state.last_restore_ms();
     restored_ms
         .filter(|time_ms| *time_ms > since_ms)

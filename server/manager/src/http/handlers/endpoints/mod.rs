@@ -19,6 +19,7 @@ use super::{access::usage::describe_callers, objectives};
 use crate::{
     alarm_rules::incident_view,
     clock::{self, rfc3339},
+    diff::successor_of,
     http::{
         ApiContext,
         auth::caller::ApiCaller,
@@ -206,6 +207,7 @@ fn describe(
         summary: entry.to_api(),
         requests_known_since: rfc3339(catalog.requests_known_since()),
         nodes_on_other_versions: catalog.nodes_on_other_versions(),
+        successor: successor_of(endpoint, &catalog.definitions).map(|route| route.to_string()),
         backends: entry.backends().to_vec(),
         objectives: Vec::new(),
         incidents: Vec::new(),
