@@ -22,7 +22,7 @@ impl FleetContext<'_> {
     ///
     /// A diff counts an endpoint that it does not list as changed, because a node may have its own
     /// value for a variable in the path. That does not apply to a `served_endpoint`, which a serving
-    /// document lists: a diff without it is older than the endpoint.
+    /// document lists: a version without that endpoint cannot have caused its bad responses.
     pub(crate) fn blame(
         self,
         onset: &Range<Millis>,
@@ -34,16 +34,13 @@ impl FleetContext<'_> {
             if arrival.start >= onset.end || onset.start >= arrival.end {
                 return false;
             }
+            if served_endpoint.is_some_and(|endpoint| self.lacks_endpoint(version, endpoint)) {
+                return false;
+            }
             let replaced = self.state.replaced_version(self.fleet, version.number);
             let Some(replaced) = self.state.version(self.fleet, replaced) else {
                 return false;
             };
-            if let Some(endpoint) = served_endpoint
-                && self.lacks_endpoint(replaced, endpoint)
-                && self.lacks_endpoint(version, endpoint)
-            {
-                return false;
-            }
             can_affect(&self.configurations.impact(replaced, version))
         });
         suspects.last().map(|version| version.number)
