@@ -133,12 +133,15 @@ async fn a_real_krakend_is_drained_restarted_read_and_its_edited_file_adopted() 
         Ok(PollResult::ready_if(counted, output))
     })
     .await?;
-    let output = cli_stdout(&group, &["stats", "--backend", "/users/{id}"])?;
-    let minute = output.lines().rfind(|line| line.contains("no data"));
-    ensure!(
-        minute.is_some_and(|row| row.starts_with("20")),
-        "no minute with calls, and time-outs that KrakenD does not tell:\n{output}"
-    );
+    // Backend calls are scraped from KrakenD, so they can arrive a sample later than their requests.
+    until("the statistics have its backend", TIMEOUT, || async {
+        let output = cli_stdout(&group, &["stats", "--backend", "/users/{id}"])?;
+        // KrakenD does not report time-outs, so their column says "no data".
+        let minute = output.lines().rfind(|line| line.contains("no data"));
+        let counted = minute.is_some_and(|row| row.starts_with("20"));
+        Ok(PollResult::ready_if(counted, output))
+    })
+    .await?;
 
     // The event stream carries the statistics of the requested fleet only.
     cli_stdout(&group, &["fleets", "create", "other"])?;
