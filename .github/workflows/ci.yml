@@ -1,4 +1,4 @@
-# Tests every push and pull request. A tag such as v0.4.0 also drafts a release for amd64 and arm64.
+# Tests every push and pull request. A tag such as v0.5.0 also drafts a release for amd64 and arm64.
 name: CI
 
 on:

@@ -9,11 +9,11 @@ x-hardened: &hardened
   security_opt: ["no-new-privileges:true"]
 
 x-manager-image: &manager-image
-  image: krakend-cluster-manager:0.4.0
+  image: krakend-cluster-manager:0.5.0
   pull_policy: never
 
 x-node-image: &node-image
-  image: krakend-node:0.4.0
+  image: krakend-node:0.5.0
   pull_policy: never
 
 x-manager: &manager

@@ -1,7 +1,7 @@
 # The images of node and manager. From the repository's root:
 #
-#   docker build -f deploy/image/Dockerfile --target krakend-node -t krakend-node:0.4.0 .
-#   docker build -f deploy/image/Dockerfile --target krakend-cluster-manager -t krakend-cluster-manager:0.4.0 .
+#   docker build -f deploy/image/Dockerfile --target krakend-node -t krakend-node:0.5.0 .
+#   docker build -f deploy/image/Dockerfile --target krakend-cluster-manager -t krakend-cluster-manager:0.5.0 .
 #
 # `cargo xtask image` builds the same without an engine, and reads their configuration from the last two stages. Keep to the
 # instructions that it knows (deploy/xtask/src/image/dockerfile.rs), one on each line.

@@ -53,8 +53,8 @@ pub fn run(report: &mut ScenarioReport) -> Result<()> {
     report.step("Docker starts and loads the images", || {
         run::run(&mut Command::new(super::script_path("docker.sh")))?;
         sh("mkdir -p .docker/cli-plugins; ln -s \"$(command -v docker-compose)\" .docker/cli-plugins/")?;
-        run_handbook_command("docker load -i target/images/krakend-node-0.4.0.tar")?;
-        run_handbook_command("docker load -i target/images/krakend-cluster-manager-0.4.0.tar")?;
+        run_handbook_command("docker load -i target/images/krakend-node-0.5.0.tar")?;
+        run_handbook_command("docker load -i target/images/krakend-cluster-manager-0.5.0.tar")?;
         sh("for image in stand-ins/*.tar; do docker load -i $image; done")
     })?;
     images::measure_sizes(report)?;
@@ -83,7 +83,7 @@ fn run_handbook_command(command: &str) -> Result<String> {
 fn check_image_contract() -> Result<()> {
     let run = |arguments: &str| {
         sh(&format!(
-            "docker run --rm --read-only krakend-node:0.4.0 {arguments} 2>&1"
+            "docker run --rm --read-only krakend-node:0.5.0 {arguments} 2>&1"
         ))
     };
     let version = run("version")?;
@@ -97,13 +97,13 @@ fn check_image_contract() -> Result<()> {
         "a failed check exits with 0"
     );
 
-    let derived = "FROM krakend-node:0.4.0\nCOPY krakend.json /etc/krakend/\nRUN krakend check -c krakend.json";
+    let derived = "FROM krakend-node:0.5.0\nCOPY krakend.json /etc/krakend/\nRUN krakend check -c krakend.json";
     sh(&format!(
         "echo '{derived}' | docker build --tag derived --file - gateway"
     ))?;
     let start = ensure_documented(
         HANDBOOK_PAGE,
-        r#"docker run -d --name gateway -p 8080:8080 -v "$PWD:/etc/krakend:ro" krakend-node:0.4.0"#,
+        r#"docker run -d --name gateway -p 8080:8080 -v "$PWD:/etc/krakend:ro" krakend-node:0.5.0"#,
     )?;
     let variants = [
         (format!("cd gateway; {start}"), "1000"),
@@ -133,7 +133,7 @@ fn check_image_contract() -> Result<()> {
 fn join_fleet() -> Result<()> {
     sh(r#"secret=$(openssl rand -hex 32)
         docker network create fleet
-        docker run -d --name manager --hostname manager --network fleet -e KRAKEND_CM_JOIN_SECRET=$secret krakend-cluster-manager:0.4.0
+        docker run -d --name manager --hostname manager --network fleet -e KRAKEND_CM_JOIN_SECRET=$secret krakend-cluster-manager:0.5.0
         docker run -d --name gateway --network fleet -p 8080:8080 --read-only \
             -e KRAKEND_NODE_SEED=manager:7000 -e KRAKEND_NODE_JOIN_SECRET=$secret derived"#)?;
     retry(60, || http::get(GATEWAY, "/__health"))?;

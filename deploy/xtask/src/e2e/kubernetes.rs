@@ -26,7 +26,7 @@ use release::{DEPLOYMENT, GatewayConfig};
 
 const GUIDES: &str = "deploy/handbook/guides";
 /// Starts the backend, BusyBox's web server from the node's image, in a namespace that outlives the Helm releases.
-const START_BACKEND: &str = "kubectl run backend --image krakend-node:0.4.0 --port 8000 --expose -- \
+const START_BACKEND: &str = "kubectl run backend --image krakend-node:0.5.0 --port 8000 --expose -- \
     sh -c 'echo {} > /tmp/orders.json; exec httpd -f -p 8000 -h /tmp'; kubectl wait --for condition=Ready pod/backend --timeout 2m";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]

@@ -140,7 +140,7 @@ fn scenario(report: &mut ScenarioReport) -> Result<()> {
         "a manager makes a join token right after its installation",
         || {
             MANAGER.run_guide_command(
-                "sudo apt install ./krakend-cluster-manager_0.4.0-1_amd64.deb",
+                "sudo apt install ./krakend-cluster-manager_0.5.0-1_amd64.deb",
             )?;
             MANAGER
                 .run_guide_command("sudo krakend-cluster-manager token create-join > join-token")?;
@@ -152,7 +152,7 @@ fn scenario(report: &mut ScenarioReport) -> Result<()> {
         "a node installs beside KrakenD's package, joins and serves",
         || {
             NODE.sh("apt install ./krakend.deb")?;
-            NODE.run_guide_command("sudo apt install ./krakend-node_0.4.0-1_amd64.deb")?;
+            NODE.run_guide_command("sudo apt install ./krakend-node_0.5.0-1_amd64.deb")?;
             NODE.run_guide_command(
                 "sudo install -D -m 600 -o krakend join-token /etc/krakend/join-token",
             )?;
