@@ -198,7 +198,10 @@ pub use upload::{PendingUpload, UploadChunk};
 pub use version::VersionRecord;
 
 /// The highest feature level that this binary supports, which determines the newest commands and formats that it can apply.
-pub const FEATURE_LEVEL: u32 = 14;
+pub const FEATURE_LEVEL: u32 = 15;
+
+/// The feature level of release 0.5.0, from which `apply` has its safe defaults.
+pub const SAFE_DEFAULTS_LEVEL: u32 = 15;
 
 /// The feature level of the first release, which every binary supports.
 pub const RELEASED_LEVEL: u32 = 10;
