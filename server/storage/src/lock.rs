@@ -24,7 +24,8 @@ pub enum DataDirLockError {
 }
 
 impl DataDirLock {
-    /// Creates the directory if it is missing, and locks it.
+    /// Creates the directory if it is missing, locks it, and fsyncs its content. The previous holder
+    /// may have been killed before an fsync, and Raft acknowledges whatever it finds in its log.
     pub fn acquire(dir: &Path) -> Result<Self, DataDirLockError> {
         fs::create_dir_all(dir).map_err(FileError::of("create", dir))?;
         let path = dir.join("lock");
@@ -35,7 +36,11 @@ impl DataDirLock {
             .open(&path)
             .map_err(FileError::of("open", &path))?;
         match file.try_lock() {
-            Ok(()) => Ok(Self { file, path }),
+            Ok(()) => {
+                let lock = Self { file, path };
+                krakend_system::sync_tree(dir).map_err(FileError::of("fsync", dir))?;
+                Ok(lock)
+            }
             Err(TryLockError::WouldBlock) => Err(DataDirLockError::InUse { dir: dir.into() }),
             Err(TryLockError::Error(source)) => Err(FileError::of("lock", &path)(source).into()),
         }

@@ -23,15 +23,19 @@ const FSYNC_LATENCY: Duration = Duration::from_millis(12);
 /// kernel still needs a reply.
 const NO_POWER_REPLY_DELAY: Duration = Duration::from_millis(500);
 
+/// The fsyncs of the Raft log that a stalled disk has not begun. `None` while the disk works.
+pub type StalledFsyncs = Arc<Mutex<Option<Vec<ReplyEmpty>>>>;
+
 /// Serves the kernel's FUSE requests from a disk image.
 #[derive(Debug)]
 pub struct FuseAdapter {
     image: Arc<Mutex<DiskImage>>,
+    stalled: StalledFsyncs,
 }
 
 impl FuseAdapter {
-    pub fn new(image: Arc<Mutex<DiskImage>>) -> Self {
-        Self { image }
+    pub fn new(image: Arc<Mutex<DiskImage>>, stalled: StalledFsyncs) -> Self {
+        Self { image, stalled }
     }
 }
 
@@ -256,6 +260,11 @@ impl Filesystem for FuseAdapter {
     }
 
     fn fsync(&self, _: &Request, ino: INodeNo, _: FileHandle, _datasync: bool, reply: ReplyEmpty) {
+        if let Some(stalled) = self.stalled.lock().as_mut()
+            && self.image.lock().is_log_file(ino.0)
+        {
+            return stalled.push(reply);
+        }
         match self.image.lock().begin_sync(ino.0) {
             Ok(Some(sync)) => {
                 let image = self.image.clone();

@@ -302,6 +302,12 @@ impl DiskImage {
         Ok(())
     }
 
+    /// Whether the file belongs to a manager's Raft log.
+    pub fn is_log_file(&self, number: u64) -> bool {
+        let inode = self.inode(number);
+        inode.is_ok_and(|inode| inode.name.as_encoded_bytes().ends_with(b".wal"))
+    }
+
     /// Captures the data that an fsync must write. It becomes durable only in [`DiskImage::finish_sync`].
     pub fn begin_sync(&mut self, number: u64) -> Result<Option<PendingFsync>, DiskError> {
         let inode = self.inodes.get_mut(&number).ok_or(DiskError::NoSuchEntry)?;

@@ -10,17 +10,18 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use fuser::{BackgroundSession, Config, MountOption};
+use fuser::{BackgroundSession, Config, Errno, MountOption};
 use parking_lot::Mutex;
 use rand::RngExt;
 
-use fuse::FuseAdapter;
+use fuse::{FuseAdapter, StalledFsyncs};
 use image::DiskImage;
 
 /// A mounted disk; unmounted when dropped.
 #[derive(Debug)]
 pub struct SimulatedDisk {
     image: Arc<Mutex<DiskImage>>,
+    stalled: StalledFsyncs,
     _session: BackgroundSession,
 }
 
@@ -38,12 +39,27 @@ impl SimulatedDisk {
             MountOption::FSName(owner_tag.to_owned()),
             MountOption::Subtype("krakend-jepsen".into()),
         ];
-        let session = fuser::spawn_mount(FuseAdapter::new(image.clone()), mount_point, &config)
+        let stalled = StalledFsyncs::default();
+        let adapter = FuseAdapter::new(image.clone(), stalled.clone());
+        let session = fuser::spawn_mount(adapter, mount_point, &config)
             .with_context(|| format!("mount a disk at {}", mount_point.display()))?;
         Ok(Self {
             image,
+            stalled,
             _session: session,
         })
+    }
+
+    /// Holds back every fsync of the Raft log, until [`Self::end_stall`].
+    pub fn stall_log(&self) {
+        self.stalled.lock().get_or_insert_default();
+    }
+
+    /// Fails the stalled fsyncs and leaves their data unsynced. A killed process cannot exit before that.
+    pub fn end_stall(&self) {
+        for reply in self.stalled.lock().take().unwrap_or_default() {
+            reply.error(Errno::EIO);
+        }
     }
 
     /// Makes every fsync fail until the power is restored.

@@ -210,12 +210,30 @@ impl ManagerMachine {
         if let Some(disk) = &self.disk {
             disk.cut_power();
         }
+        self.begin_kill()
+    }
+
+    /// Holds back the fsyncs of the manager's log until it is killed or loses power.
+    pub fn stall_log(&self) {
+        if let Some(disk) = &self.disk {
+            disk.stall_log();
+        }
+    }
+
+    /// Sends SIGKILL without waiting for the exit, and then lets a stalled fsync end.
+    ///
+    /// # Errors
+    /// The signal cannot be sent.
+    pub fn begin_kill(&mut self) -> Result<()> {
         if self.is_running()
             && let Some(process) = &self.process
         {
             kill(Pid::from_raw(process.pid()), Signal::SIGKILL)
                 .with_context(|| format!("kill -9 {}", self.name))?;
             self.killed = true;
+        }
+        if let Some(disk) = &self.disk {
+            disk.end_stall();
         }
         Ok(())
     }

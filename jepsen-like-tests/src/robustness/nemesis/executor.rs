@@ -160,6 +160,21 @@ impl FaultPlanExecutor {
                 self.injector.set_paused(&paused, false).await?;
                 self.end_interval(interval);
             }
+            ManagerFault::UnsyncedRestart => {
+                let healthy = self.injector.lock_when_healthy(CORRUPTION_WAIT_TIMEOUT);
+                let Some(_guard) = healthy.await else {
+                    return Ok(());
+                };
+                let Some(leader) = self.injector.leader().await else {
+                    return Ok(());
+                };
+                let interval = self.begin_interval(step.lane, "Unsynced restart under", &[leader]);
+                let mut rng = seeded_rng(step.at_ms, step.lasts_ms as usize);
+                let history = self.injector.restart_unsynced(leader, &mut rng);
+                tokio::join!(history, wait()).0?;
+                self.injector.start(&[leader]).await?;
+                self.end_interval(interval);
+            }
             ManagerFault::Corrupt { victim } => {
                 let Some(_guard) = self
                     .injector

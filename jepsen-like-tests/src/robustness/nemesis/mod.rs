@@ -7,6 +7,7 @@ mod fault_injector;
 mod membership;
 mod partition_shape;
 mod plan;
+mod unsynced_restart;
 
 use clap::ValueEnum;
 
@@ -40,7 +41,7 @@ pub enum FaultKind {
     Wipe,
     /// Managers come by join token and go again, and the lead is handed about.
     Membership,
-    /// Power loss of some or all: what was not fsynced is gone. The managers then live on disks in this program's memory.
+    /// Power loss of some or all: what was not fsynced is gone, also after a restart. The managers then live on disks in this program's memory.
     Power,
     /// kill -9 of all, for longer than a lease of the workload `lease`, with which alone it comes unnamed.
     Blackout,

@@ -41,6 +41,8 @@ pub enum ManagerFault {
         victims: Vec<FaultTarget>,
         paused: Option<FaultTarget>,
     },
+    /// Kills followers between a write and its fsync, and lets them lose power after their restart. See `unsynced_restart.rs`.
+    UnsyncedRestart,
     /// Kills the victim and empties its data directory. At the end of the step, restarts it and waits until it is a voter.
     Wipe {
         victim: FaultTarget,
@@ -270,6 +272,9 @@ fn random_fault(
         (FaultLane::Process, FaultKind::Corrupt) => ManagerFault::Corrupt {
             victim: target(false),
         },
+        (FaultLane::Process, FaultKind::Power) if rng.random_bool(0.25) => {
+            ManagerFault::UnsyncedRestart
+        }
         (FaultLane::Process, FaultKind::Power) if rng.random_bool(0.7) => {
             let mut victims = all_targets(managers);
             let paused = rng
@@ -359,6 +364,7 @@ fn random_duration_ms(fault: &ManagerFault, kind: FaultKind, rng: &mut StdRng) -
         ManagerFault::Loss { .. } => rng.random_range(3_000..12_000),
         ManagerFault::Clock { .. } => rng.random_range(4_000..15_000),
         ManagerFault::Power { .. } => rng.random_range(0..3_000),
+        ManagerFault::UnsyncedRestart => rng.random_range(8_000..10_000),
         ManagerFault::Corrupt { .. } => rng.random_range(3_000..8_000),
         ManagerFault::Wipe { .. } => rng.random_range(0..6_000),
         ManagerFault::Join { .. } | ManagerFault::Leave { .. } | ManagerFault::Lead { .. } => 0,

@@ -111,6 +111,8 @@ fn power_is_lost_by_all_and_by_all_but_one_that_sleeps() {
         })
     };
     assert!(occurs(true) && occurs(false));
+    let mut steps = (0..20).flat_map(|seed| plan(seed, &[FaultKind::Power], 3, 120_000));
+    assert!(steps.any(|step| step.fault == ManagerFault::UnsyncedRestart));
 }
 
 #[test]
