@@ -243,15 +243,19 @@ async fn a_fourth_manager_joins_by_token_leads_and_is_removed() -> Result<()> {
     }
     // The removed manager keeps running without contact to a leader, but must not report the group as down.
     let removed = group.managers[3].address(0);
-    until("it says who leads without it", TIMEOUT, || async {
+    until("it says that it was removed", TIMEOUT, || async {
         let ready = HttpRequest::get("/readyz").send(removed, TIMEOUT).await?;
         let text = String::from_utf8_lossy(&ready.body).into_owned();
         Ok(PollResult::ready_if(
-            text.contains("leads the group according to gossip, but"),
+            text.contains("this manager was removed from the group"),
             text,
         ))
     })
     .await?;
+    let stale_read = HttpRequest::get("/v1/tokens?consistency=stale")
+        .header("authorization", format!("Bearer {}", group.token));
+    let response = stale_read.send(removed, TIMEOUT).await?;
+    crate::group::assert_problem(&response, 503, "removed-manager")?;
     // The join token was valid for a single use.
     let mut fifth = LoopbackManager::new(group.dir.path(), 5, group.managers[0].ports)?;
     fifth.configure(&join)?;

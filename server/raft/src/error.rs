@@ -116,6 +116,11 @@ pub enum ProposeError {
         "timed out in the leader's queue, so nothing was written: the group is busy or waiting for a majority, retry with a longer timeout"
     )]
     NotBegun,
+    /// The leader does not accept the token that the command was sent with. Nothing was written.
+    #[error(
+        "the token was revoked, so nothing was written: sign in again, or ask an admin for another"
+    )]
+    CallerRevoked,
 }
 
 impl ProposeError {

@@ -52,7 +52,7 @@ impl DataDirReplacement {
 
     fn mark_committed(&self) -> Result<(), FileError> {
         let prepared = self.path();
-        sync_tree(&prepared)?;
+        krakend_system::sync_tree(&prepared).map_err(FileError::of("fsync", &prepared))?;
         let committed = self.data_dir.join(COMMITTED_DIR);
         fs::rename(&prepared, &committed).map_err(FileError::of("rename to", &committed))?;
         sync_dir(&self.data_dir)
@@ -142,21 +142,6 @@ fn remove_tree(path: &Path) -> Result<(), FileError> {
         }
         _ => Ok(()),
     }
-}
-
-/// Fsyncs all files and directories under `path`.
-fn sync_tree(path: &Path) -> Result<(), FileError> {
-    for entry in fs::read_dir(path).map_err(FileError::of("list", path))? {
-        let entry = entry.map_err(FileError::of("list", path))?.path();
-        if entry.is_dir() {
-            sync_tree(&entry)?;
-        } else {
-            fs::File::open(&entry)
-                .and_then(|file| file.sync_all())
-                .map_err(FileError::of("fsync", &entry))?;
-        }
-    }
-    sync_dir(path)
 }
 
 #[cfg(test)]

@@ -11,6 +11,8 @@ use crate::clock;
 /// After this long without a leader, any election has finished and gossip has spread the result.
 const LEADER_SILENCE_MS: u64 = 10_000;
 
+pub const REMOVED_MESSAGE: &str = "this manager was removed from the group, and serves no request: use another manager, and stop this one. To add it again, empty its `data_dir` and run `managers add`";
+
 /// Returns a message that names the leader running without this manager, with advice. `None` while a leader is in contact, or if
 /// gossip knows of no live leader.
 pub fn left_out_reason(
@@ -18,6 +20,9 @@ pub fn left_out_reason(
     gossip: &GossipHandle,
     view: &StateView,
 ) -> Option<String> {
+    if group.is_removed() {
+        return Some(REMOVED_MESSAGE.into());
+    }
     let silent = view.leader.is_none() && view.staleness_ms >= LEADER_SILENCE_MS;
     if !silent || view.state.meta().group_id.is_none() {
         return None;
@@ -28,7 +33,7 @@ pub fn left_out_reason(
     let known = known.into_iter().find(|member| member.id == leader);
     let name = known.map_or_else(|| leader.to_string(), |member| member.node.name);
     Some(format!(
-        "{name} leads the group according to gossip, but does not contact this manager: port 7001 may be closed, or DNS may still have this manager's old address. Only if `managers` on {name} does not list it, it was removed: then stop it and empty its `data_dir`"
+        "{name} leads the group according to gossip, but does not contact this manager: port 7001 may be closed, or DNS may still have this manager's old address"
     ))
 }
 

@@ -51,7 +51,7 @@ pub use access::maintain_access;
 pub use catalog::maintain_catalogs;
 pub use change_queue::drive_change_queues;
 pub use incidents::record_incidents;
-pub use left_out::{alarm as left_out_alarm, left_out_reason};
+pub use left_out::{REMOVED_MESSAGE, alarm as left_out_alarm, left_out_reason};
 pub use membership::change_command;
 pub use reachability::stay_reachable;
 pub use rollouts::drive_rollouts;
@@ -358,8 +358,6 @@ async fn register_with_retries(control: Arc<ControlLoopContext>) {
                 }
             }
         }
-        // Require contact from a leader. A removed manager gets none, but its proposal would still reach the leader and register
-        // it again.
         if is_formed && !is_registered && view.leader.is_some() {
             match propose(&control.group, register_command(&control)).await {
                 Ok(_) => is_registered = true,

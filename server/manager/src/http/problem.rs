@@ -223,6 +223,9 @@ impl From<ProposeError> for ApiError {
                 "stopping",
                 format!("{error}: ask another manager"),
             ),
+            ProposeError::CallerRevoked => {
+                Self::new(StatusCode::UNAUTHORIZED, "bad-token", error.to_string())
+            }
             ProposeError::NotBegun => Self::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "not-begun",

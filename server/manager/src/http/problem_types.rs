@@ -43,7 +43,7 @@ const PROBLEM_TYPES: &[(u16, &str)] = &[
     (500, "compression damaged-version unexpected"),
     (
         503,
-        "behind busy clock-off no-leader node-busy not-begun not-formed overloaded provider-unavailable quarantined read-only stopping",
+        "behind busy clock-off no-leader node-busy not-begun not-formed overloaded provider-unavailable quarantined read-only removed-manager stopping",
     ),
     (504, "indeterminate read-timeout"),
     (507, "backup-not-written"),

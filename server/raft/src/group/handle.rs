@@ -270,6 +270,11 @@ impl GroupHandle {
         self.inner.is_quarantined()
     }
 
+    /// Whether this manager has learnt, from a response to [`Self::announce`], that the group has removed it.
+    pub fn is_removed(&self) -> bool {
+        self.inner.local.is_removed()
+    }
+
     /// Resolves when this manager is quarantined and a restart would rebuild its state. The process should then restart. Does not
     /// resolve if the last rebuild was less than an hour ago.
     pub async fn wants_rebuild(&self) {

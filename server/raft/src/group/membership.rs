@@ -305,7 +305,7 @@ impl GroupInner {
     }
 
     /// Whether `id` is in the latest membership entry of the local log, committed or not.
-    pub(super) fn is_member(&self, id: Uuid) -> bool {
+    pub(crate) fn is_member(&self, id: Uuid) -> bool {
         self.find_member(MemberId(id)).is_some()
     }
 

@@ -4,6 +4,7 @@ mod admission;
 mod alarms;
 mod announce;
 mod bootstrap;
+mod caller;
 mod clock_skew;
 mod confirm;
 mod data_dir;

@@ -66,9 +66,9 @@ impl GroupInner {
                 }
                 // An earlier attempt may have been written, so the outcome stays indeterminate even though this attempt wrote
                 // nothing.
-                ProposeAttemptOutcome::Done(Err(ProposeError::Stopped))
-                    if failure.is_indeterminate() =>
-                {
+                ProposeAttemptOutcome::Done(Err(
+                    ProposeError::Stopped | ProposeError::CallerRevoked,
+                )) if failure.is_indeterminate() => {
                     return Err(failure);
                 }
                 ProposeAttemptOutcome::Done(result) => return result,
@@ -117,6 +117,11 @@ impl GroupInner {
     async fn propose_local(&self, command: &Command, deadline: Instant) -> ProposeAttemptOutcome {
         if !self.is_leader() {
             return ProposeAttemptOutcome::NotLeader;
+        }
+        match self.check_caller(command, deadline).await {
+            Ok(()) => {}
+            Err(error) if is_retryable(&error) => return ProposeAttemptOutcome::Retryable(error),
+            Err(error) => return ProposeAttemptOutcome::Done(Err(error)),
         }
         // Read the clock once, so that the skew check and the timestamp use the same value.
         let now_ms = self.local.clocks().now_ms();

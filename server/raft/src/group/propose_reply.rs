@@ -111,6 +111,7 @@ mod tests {
                 &[10, 1, b'a', 1, b'b'],
             ),
             (NotBegun, &[11]),
+            (CallerRevoked, &[12]),
         ];
         for (error, bytes) in cases {
             let reply = ProposeReply(Err(error));

@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
@@ -48,6 +48,8 @@ pub(crate) struct LocalManager {
     freshness: FreshnessTracker,
     /// The highest commit index that this manager has sent to any peer.
     sent_commit_index: AtomicU64,
+    /// Whether a peer has reported this manager's removal. The entry that removes a manager need not reach it.
+    is_reported_removed: AtomicBool,
     clocks: PeerClocks,
     /// The feature levels that the peers have reported.
     supported: Mutex<BTreeMap<MemberId, ReportedFeatureLevel>>,
@@ -94,6 +96,7 @@ impl LocalManager {
             started: Instant::now(),
             freshness: FreshnessTracker::new(),
             sent_commit_index: AtomicU64::new(0),
+            is_reported_removed: AtomicBool::new(false),
             clocks: PeerClocks::new(clock),
             supported: Mutex::default(),
             secrets: PeerSecretTracker::default(),
@@ -156,6 +159,19 @@ impl LocalManager {
         self.low_disks.record_response(from, reply.disk_low);
         self.capacities.record_response(from, reply);
         self.record_level(from, reply.feature_level, |it| &mut it.in_response);
+    }
+
+    /// Whether the applied state has the removal of manager `id`.
+    pub(super) fn knows_removal_of(&self, id: MemberId) -> bool {
+        self.shared.read().state.is_removed_manager(id.0)
+    }
+
+    pub(super) fn record_own_removal(&self) {
+        self.is_reported_removed.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_removed(&self) -> bool {
+        self.is_reported_removed.load(Ordering::Relaxed)
     }
 
     /// Records a peer's supported feature level. A level of 0 comes from a version that sends none.

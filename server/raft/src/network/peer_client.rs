@@ -86,6 +86,9 @@ impl PeerClient {
         match rt::timeout(remaining, call(client, request)).await {
             Ok(Ok(reply)) => {
                 let reply = reply.get_ref();
+                if reply.caller_removed {
+                    self.local.record_own_removal();
+                }
                 if let Some((id, _)) = to {
                     self.local.record_response(sent_at, id, reply);
                 }

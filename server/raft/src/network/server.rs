@@ -97,6 +97,21 @@ impl PeerService {
         Ok((from, decode_payload(envelope)?))
     }
 
+    /// Like [`Self::decode_member`], for requests that act for a client. A removed manager keeps its
+    /// certificate and the group's id, so the membership decides. Raft's own messages are exempt,
+    /// because they are what brings a lagging membership up to date.
+    fn decode_current_member<T: DeserializeOwned>(
+        &self,
+        request: &Request<Envelope>,
+    ) -> Result<T, Status> {
+        let (from, message) = self.decode_member(request)?;
+        if !self.inner.is_member(from.0) {
+            let reason = format!("manager {from} is not a member of the group");
+            return Err(Status::permission_denied(reason));
+        }
+        Ok(message)
+    }
+
     fn decode_vote(&self, request: &Request<Envelope>) -> Result<VoteRequest<TypeConfig>, Status> {
         let (_, rpc): (_, wire::VoteRequest) = self.decode_member(request)?;
         Ok(rpc.into_request(self.inner.latest_vote.get()))
@@ -134,6 +149,7 @@ impl PeerService {
             feature_level: supported_level(),
             secrets: self.inner.local.secrets.own(),
             disk_low: self.inner.local.low_disks.own_low(),
+            caller_removed: false,
         })
     }
 
@@ -283,17 +299,17 @@ impl ManagerPeer for PeerService {
     }
 
     async fn propose(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
-        let (_, message): (_, ProposeRequest) = self.decode_member(&request)?;
+        let message: ProposeRequest = self.decode_current_member(&request)?;
         self.reply(&self.inner.handle_propose(message).await)
     }
 
     async fn read_index(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
-        let (_, message): (_, ReadIndexRequest) = self.decode_member(&request)?;
+        let message: ReadIndexRequest = self.decode_current_member(&request)?;
         self.reply(&self.inner.handle_read_index(message).await)
     }
 
     async fn change(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
-        let (_, change): (_, MembershipChange) = self.decode_member(&request)?;
+        let change: MembershipChange = self.decode_current_member(&request)?;
         self.reply(&self.inner.handle_change(change).await)
     }
 
@@ -303,12 +319,12 @@ impl ManagerPeer for PeerService {
     }
 
     async fn relay(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
-        let (_, message): (_, RelayRequest) = self.decode_member(&request)?;
+        let message: RelayRequest = self.decode_current_member(&request)?;
         self.reply(&self.inner.handle_relay(message).await)
     }
 
     async fn consult(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
-        let (_, message): (_, RelayRequest) = self.decode_member(&request)?;
+        let message: RelayRequest = self.decode_current_member(&request)?;
         self.reply(&self.inner.handle_consult(message).await)
     }
 
@@ -378,7 +394,10 @@ impl ManagerPeer for PeerService {
         if let (Some(node), Some((id, store_id))) = (message.advertised, caller) {
             self.inner.adopt_address(id, store_id, node).await;
         }
-        self.reply(&self.inner.probe_reply())
+        Ok(Response::new(Reply {
+            caller_removed: caller.is_some_and(|(id, _)| self.inner.local.knows_removal_of(id)),
+            ..self.encode(&self.inner.probe_reply())?
+        }))
     }
 
     async fn grant(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {

@@ -2,6 +2,7 @@
 //!
 //! All tests share one binary, because each additional binary would compile openraft's generic code again, which takes a minute.
 
+mod callers;
 mod clocks;
 mod consistency;
 mod crash;

@@ -9,6 +9,7 @@ use sha2::{Digest as _, Sha256};
 use super::caller::{ApiCaller, RequestOrigin};
 use crate::{
     clock,
+    control::REMOVED_MESSAGE,
     http::{ApiContext, handlers::cookie, middleware::deadline, problem::ApiError, read},
     trust::InvalidTokenReason,
 };
@@ -122,6 +123,11 @@ impl ApiCaller {
         sha256: &Digest,
         origin: &RequestOrigin,
     ) -> Result<Option<Self>, ApiError> {
+        // A removed manager learns of no further revocation.
+        if api.group.is_removed() {
+            let status = StatusCode::SERVICE_UNAVAILABLE;
+            return Err(ApiError::new(status, "removed-manager", REMOVED_MESSAGE));
+        }
         api.group.inspect(|state| {
             let found = state.authenticate(sha256, clock::group_time_ms(state));
             if found.is_none() && state.meta().group_id.is_none() {
@@ -159,6 +165,15 @@ impl ApiCaller {
         result.map_err(|error| unverifiable_token_error(&error.0.detail))?;
         Self::from_local_state(api, sha256, origin)?
             .ok_or_else(|| invalid_token_error(invalid_reason()))
+    }
+
+    /// Fails if the token was revoked while a read waited, or caught up with the leader.
+    pub fn ensure_not_revoked(&self, api: &ApiContext) -> Result<(), ApiError> {
+        if api.group.inspect(|state| state.token(self.id).is_some()) {
+            return Ok(());
+        }
+        let detail = "the token was revoked: sign in again, or ask an admin for another";
+        Err(ApiError::new(StatusCode::UNAUTHORIZED, "bad-token", detail))
     }
 
     /// Marks the connection as authenticated and admits the request, unless the token has reached its rate or concurrency limit.

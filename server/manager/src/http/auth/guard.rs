@@ -77,7 +77,12 @@ pub async fn guard(State(context): State<GuardContext>, request: Request, next: 
     let response = match authorize(&api, operation, &mut caller, &mut parts, &mut fleet).await {
         Ok(()) => {
             parts.extensions.insert(caller.clone());
-            next.run(Request::from_parts(parts, body)).await
+            let is_read = parts.method.is_safe();
+            let response = next.run(Request::from_parts(parts, body)).await;
+            match caller.ensure_not_revoked(&api) {
+                Err(error) if is_read => error.into_response(),
+                _ => response,
+            }
         }
         Err(error) => error.into_response(),
     };

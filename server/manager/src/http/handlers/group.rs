@@ -72,6 +72,9 @@ pub async fn readyz(State(api): State<Arc<ApiContext>>) -> (StatusCode, String) 
             format!("not ready: {reason}\n"),
         )
     };
+    if api.group.is_removed() {
+        return not_ready(control::REMOVED_MESSAGE);
+    }
     if let Some(reason) = alarm_rules::not_ready_reason(&api.alarms) {
         return not_ready(&reason);
     }

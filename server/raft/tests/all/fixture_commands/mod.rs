@@ -193,7 +193,7 @@ fn join_token() -> Command {
 
 fn actor() -> AuditActor {
     AuditActor {
-        token_id: Some(Uuid::from_u128(5)),
+        token_id: None,
         name: "admin".into(),
         role: Some(TokenRole::Admin),
         address: Some("192.0.2.7".into()),
