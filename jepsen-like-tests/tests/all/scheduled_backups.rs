@@ -212,3 +212,25 @@ async fn an_encrypted_backup_opens_with_the_age_program_and_is_restored_with_its
     ensure!(stdout_of(&mut restore)?.contains("epoch 2"));
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_manager_without_settings_saves_its_first_version_beside_its_data() -> Result<()> {
+    let group = crate::group::ManagerGroup::start(1).await?;
+    group.publish(0).await?;
+    let name = until("a backup", TIMEOUT, || async {
+        let status = group.status(0).await?;
+        Ok(match status["last_backup"]["file"].as_str() {
+            Some(name) => PollResult::Ready(name.to_owned()),
+            None => PollResult::Pending(status.to_string()),
+        })
+    });
+    let file = group.managers[0]
+        .data_dir()
+        .join("backups")
+        .join(name.await?);
+    let inspect = ["snapshot", "inspect", &file.to_string_lossy(), "-o", "json"];
+    let contents: serde_json::Value =
+        serde_json::from_str(&crate::operator::cli_stdout(&group, &inspect)?)?;
+    ensure!(contents["kinds"]["versions"]["count"] == 1, "{contents}");
+    Ok(())
+}

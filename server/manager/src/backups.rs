@@ -12,6 +12,8 @@ use krakend_alerting::{ActiveAlarm, AlarmKind};
 use krakend_api as api;
 use krakend_domain::{BackupReport, BackupStatus, ClusterState, Command, Millis, plural};
 use krakend_raft::{BackupDirectory, BackupMeta, GroupHandle, StoredBackup};
+use krakend_storage::directory_bytes;
+use krakend_system::private_files;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -25,6 +27,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before a failed backup is retried. The backup interval applies instead if it is shorter.
 const RETRY_DELAY_MS: Millis = 60_000;
+/// Backups beside the data take at most the disk's capacity divided by this, which leaves the state's budget nearly whole.
+const DISK_SHARE_DIVISOR: u64 = 10;
 
 /// Whether this manager's backup volume was too small at its last backup as leader.
 #[derive(Debug, Default)]
@@ -45,7 +49,8 @@ impl BackupVolumeStatus {
     fn record(&self, stored: &StoredBackup, settings: &BackupSettings) {
         let mut status = self.0.lock();
         let previous = status.take();
-        if !stored.is_volume_full {
+        // Beside the data, the disk decides how many are retained.
+        if !stored.is_volume_full || settings.is_beside_data {
             return;
         }
         *status = Some(FullVolume {
@@ -67,10 +72,8 @@ pub async fn run(
     volume: Arc<BackupVolumeStatus>,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
-    let Some(settings) = manager.backups.clone() else {
-        stop.cancelled().await;
-        return Ok(());
-    };
+    let settings = &manager.backups;
+    let min_pause = Duration::from_millis(settings.interval_ms.min(RETRY_DELAY_MS));
     loop {
         tokio::select! {
             () = tokio::time::sleep(POLL_INTERVAL) => {}
@@ -80,12 +83,25 @@ pub async fn run(
             *volume.0.lock() = None;
             continue;
         }
-        let state = group.stale().state;
-        let now_ms = clock::now_ms().max(state.meta().time_ms);
-        if state.meta().group_id.is_some() && is_due(state.backup(), &settings, now_ms) {
-            back_up(&group, &manager, &settings, &volume).await;
+        let is_disk_measured = group.disk().capacity_bytes().is_some();
+        let is_time = group.inspect(|state| {
+            is_disk_measured
+                && is_worth_saving(state, settings)
+                && is_due(state.backup(), settings, clock::group_time_ms(state))
+        });
+        if is_time && !back_up(&group, &manager, settings, &volume).await {
+            // The backup is still due, and repeating it at once would displace all older ones.
+            stop.run_until_cancelled(tokio::time::sleep(min_pause))
+                .await;
         }
     }
+}
+
+/// A backup of a new group's empty state would delay the first useful one by an interval.
+fn is_worth_saving(state: &ClusterState, settings: &BackupSettings) -> bool {
+    let mut fleets = state.fleets();
+    let has_version = fleets.any(|fleet| state.versions(&fleet.name).next().is_some());
+    state.meta().group_id.is_some() && (has_version || !settings.is_beside_data)
 }
 
 fn is_due(status: &BackupStatus, settings: &BackupSettings, now_ms: Millis) -> bool {
@@ -99,12 +115,13 @@ fn is_due(status: &BackupStatus, settings: &BackupSettings, now_ms: Millis) -> b
     }
 }
 
+/// Returns whether the group has recorded the result.
 async fn back_up(
     group: &GroupHandle,
     manager: &ManagerConfig,
     settings: &BackupSettings,
     volume: &BackupVolumeStatus,
-) {
+) -> bool {
     let manager_id = group.identity().manager_id;
     let report = match write(group, manager, settings).await {
         Ok((meta, stored)) => {
@@ -131,9 +148,10 @@ async fn back_up(
             BackupReport::Failed { manager_id, reason }
         }
     };
-    if let Err(error) = propose(group, Command::ReportBackup(report)).await {
-        tracing::warn!("cannot record the backup's result: {error}");
-    }
+    let recorded = propose(group, Command::ReportBackup(report)).await;
+    recorded
+        .inspect_err(|error| tracing::warn!("cannot record the backup's result: {error}"))
+        .is_ok()
 }
 
 async fn write(
@@ -149,8 +167,16 @@ async fn write(
     let source = group.backup_source();
     let meta = source.meta().context("the group is not initialised")?;
     let is_first_group = source.lineage().len() == 1;
+    let mut max_bytes = None;
+    if settings.is_beside_data {
+        private_files::create_dir(&settings.dir).context("creating the directory")?;
+        let data_bytes = group.disk().capacity_bytes();
+        let data_bytes = data_bytes.context("the disk has not been measured yet")?;
+        max_bytes = Some((data_bytes + directory_bytes(&settings.dir)) / DISK_SHARE_DIVISOR);
+    }
     let directory = BackupDirectory {
         dir: settings.dir.clone(),
+        max_bytes,
         retain_count: settings.retain_count,
         data_dir: manager.data_dir.clone(),
         reserve_bytes: manager.disk_reserve_bytes,
@@ -189,14 +215,14 @@ pub fn last_backup(state: &ClusterState) -> Option<api::LastBackup> {
 pub fn alarm(manager: &ManagerConfig, state: &ClusterState) -> Option<ActiveAlarm> {
     alarm_at(
         state.backup(),
-        manager.backups.as_ref(),
-        clock::now_ms().max(state.meta().time_ms),
+        &manager.backups,
+        clock::group_time_ms(state),
     )
 }
 
 fn alarm_at(
     status: &BackupStatus,
-    settings: Option<&BackupSettings>,
+    settings: &BackupSettings,
     now_ms: Millis,
 ) -> Option<ActiveAlarm> {
     if let Some(failing) = &status.failing {
@@ -207,9 +233,9 @@ fn alarm_at(
         ));
     }
     let last = status.last.as_ref()?;
-    let due_ms = last.at_ms + settings?.interval_ms.saturating_mul(2);
+    let due_ms = last.at_ms + settings.interval_ms.saturating_mul(2);
     (now_ms > due_ms.saturating_add(RETRY_DELAY_MS)).then(|| ActiveAlarm::new(AlarmKind::BackupOverdue, due_ms, format!(
-            "the last backup is from {}: set `backup_dir` on every manager, because only the leader writes backups",
+            "the last backup is from {}: only the leader writes backups, so give every manager the same `backup_every`",
             clock::rfc3339(last.at_ms)
         )))
 }
@@ -225,6 +251,7 @@ mod tests {
     fn settings() -> BackupSettings {
         BackupSettings {
             dir: "/b".into(),
+            is_beside_data: false,
             interval_ms: HOUR,
             retain_count: 2,
             recipients: None,
@@ -272,16 +299,14 @@ mod tests {
     #[test]
     fn failing_and_missing_backups_raise_an_alarm() {
         let now = 100 * HOUR;
-        let kind = |last, failing, settings| {
-            let found = alarm_at(&BackupStatus { last, failing }, settings, now);
+        let kind = |last, failing| {
+            let found = alarm_at(&BackupStatus { last, failing }, &settings(), now);
             found.map(|alarm| alarm.kind().to_owned())
         };
-        let settings = settings();
-        assert_eq!(kind(saved(now), None, Some(&settings)), None);
-        assert_eq!(kind(saved(0), None, None), None, "none are expected");
-        let overdue = kind(saved(now - 3 * HOUR), None, Some(&settings));
+        assert_eq!(kind(saved(now), None), None);
+        let overdue = kind(saved(now - 3 * HOUR), None);
         assert_eq!(overdue.as_deref(), Some("backup-overdue"));
-        let failed = kind(saved(now), failing(now), None);
+        let failed = kind(saved(now), failing(now));
         assert_eq!(failed.as_deref(), Some("backup-failing"));
     }
 }

@@ -5,9 +5,10 @@ use std::{io::ErrorKind, path::Path};
 use krakend_system::private_files;
 
 /// Patterns of the files and directories that the manager stores in its data directory.
-const MANAGED_FILES: [&str; 19] = [
+const MANAGED_FILES: [&str; 20] = [
     "admin-token*",
     "backup-*",
+    "backups",
     "damaged-*",
     "diverged.txt*",
     "gossip-members*",

@@ -109,7 +109,7 @@ pub struct ManagerConfig {
     pub cut_off_hold: std::time::Duration,
     pub lease_ms: u64,
     pub certificate_life_ms: u64,
-    pub backups: Option<BackupSettings>,
+    pub backups: BackupSettings,
     pub statistics_max_bytes: Option<u64>,
     /// The memory that this manager may use.
     pub memory_limit_bytes: u64,
@@ -237,6 +237,7 @@ impl PartialSettings {
             },
             secret_file: (self.secret_file.clone())
                 .unwrap_or_else(|| data_dir.join("group-secret")),
+            backups: diagnostics.value_or_default(backups::resolve(&self, &data_dir)),
             data_dir,
             https: diagnostics.value_or_default(https::resolve(&self)),
             trusted_proxies: diagnostics
@@ -247,7 +248,6 @@ impl PartialSettings {
             lease_ms: self.lease_s.unwrap_or(604_800).saturating_mul(1000),
             certificate_life_ms: diagnostics
                 .value_or_default(certificate_life(self.certificate_life_s)),
-            backups: diagnostics.value_or_default(backups::resolve(&self)),
             statistics_max_bytes: self.statistics_max_bytes,
             memory_limit_bytes: diagnostics.value_or_default(memory::resolve(&self)),
             keep_versions: self

@@ -37,8 +37,8 @@ pub fn check_files(settings: &ManagerConfig) -> Vec<String> {
         require_exists("https_certificate_file", certificate);
         require_exists("https_key_file", key);
     }
-    if let Some(backups) = &settings.backups {
-        require_exists("backup_dir", &backups.dir);
+    if !settings.backups.is_beside_data {
+        require_exists("backup_dir", &settings.backups.dir);
     }
     let influx = settings.influx.as_ref();
     if let Some(file) = influx.and_then(|it| it.ca_file.as_ref()) {

@@ -1,8 +1,8 @@
 //! Settings for scheduled backups.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use krakend_raft::BackupRecipients;
+use krakend_raft::{BackupRecipients, DEFAULT_BACKUP_DIR};
 use krakend_settings::{parse_duration, parse_list};
 
 use super::{PartialSettings, SettingsError};
@@ -13,43 +13,25 @@ const MAX_BACKUPS: usize = 10_000;
 const HIDDEN_KEYS: &str = "…";
 
 /// Where the leader writes backups, and how often.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BackupSettings {
     pub dir: PathBuf,
+    /// Whether `dir` is the manager's own, in its data directory.
+    pub is_beside_data: bool,
     pub interval_ms: u64,
     /// How many of the newest backups are retained.
     pub retain_count: usize,
     pub recipients: Option<BackupRecipients>,
 }
 
-/// Validates the backup settings. `None` if `backup_dir` is not set.
-pub(super) fn resolve(partial: &PartialSettings) -> Result<Option<BackupSettings>, SettingsError> {
+pub(super) fn resolve(
+    partial: &PartialSettings,
+    data_dir: &Path,
+) -> Result<BackupSettings, SettingsError> {
     let invalid = |key, value: String, reason: &str| SettingsError::Value {
         key,
         value,
         reason: reason.into(),
-    };
-    let Some(dir) = &partial.backup_dir else {
-        let dependent = [
-            ("backup_every", partial.backup_every.clone()),
-            (
-                "backup_recipients",
-                partial
-                    .backup_recipients
-                    .as_ref()
-                    .map(|_| HIDDEN_KEYS.into()),
-            ),
-            (
-                "backup_keep",
-                partial
-                    .backup_keep
-                    .map(|retain_count| retain_count.to_string()),
-            ),
-        ];
-        return match dependent.into_iter().find_map(|(key, it)| Some((key, it?))) {
-            Some((key, value)) => Err(invalid(key, value, "set `backup_dir` as well")),
-            None => Ok(None),
-        };
     };
     let interval = partial.backup_every.as_deref().unwrap_or("1h");
     let interval_s = parse_duration(interval)
@@ -67,30 +49,34 @@ pub(super) fn resolve(partial: &PartialSettings) -> Result<Option<BackupSettings
         BackupRecipients::new(parse_list(keys))
             .map_err(|error| invalid("backup_recipients", HIDDEN_KEYS.into(), &error.to_string()))
     });
-    Ok(Some(BackupSettings {
+    let dir = partial.backup_dir.clone();
+    Ok(BackupSettings {
         recipients: recipients.transpose()?,
-        dir: dir.clone(),
+        is_beside_data: dir.is_none(),
+        dir: dir.unwrap_or_else(|| data_dir.join(DEFAULT_BACKUP_DIR)),
         interval_ms: interval_s.saturating_mul(1000),
         retain_count,
-    }))
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn partial(text: &str) -> PartialSettings {
-        serde_yaml_ng::from_str(text).expect("settings")
+    fn load(text: &str) -> Result<BackupSettings, SettingsError> {
+        let partial = serde_yaml_ng::from_str(text).expect("settings");
+        resolve(&partial, Path::new("/data"))
     }
 
     #[test]
-    fn backups_need_a_directory_and_a_sensible_time() {
-        let settings = resolve(&partial("backup_dir: /b\nbackup_every: 15m"));
-        let backups = settings.expect("settings").expect("backups");
-        assert_eq!((backups.interval_ms, backups.retain_count), (900_000, 24));
-        assert_eq!(resolve(&partial("name: x")).expect("settings"), None);
+    fn backups_are_hourly_and_beside_the_data_unless_set_otherwise() {
+        let backups = load("name: x").expect("settings");
+        assert!(backups.is_beside_data && backups.dir == Path::new("/data/backups"));
+        assert_eq!((backups.interval_ms, backups.retain_count), (3_600_000, 24));
+        let backups = load("backup_dir: /b\nbackup_every: 15m").expect("settings");
+        assert!(!backups.is_beside_data && backups.dir == Path::new("/b"));
+        assert_eq!(backups.interval_ms, 900_000);
         for (text, key) in [
-            ("backup_every: 1h", "backup_dir"),
             ("backup_dir: /b\nbackup_every: 1", "backup_every"),
             ("backup_dir: /b\nbackup_every: 0s", "backup_every"),
             ("backup_dir: /b\nbackup_keep: 0", "backup_keep"),
@@ -99,7 +85,7 @@ mod tests {
                 "age-keygen -y",
             ),
         ] {
-            let error = resolve(&partial(text)).expect_err(text);
+            let error = load(text).expect_err(text);
             assert!(error.to_string().contains(key), "{error}");
             assert!(!error.to_string().contains("SECRET"), "{error}");
         }

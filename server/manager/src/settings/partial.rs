@@ -126,7 +126,7 @@ pub struct PartialSettings {
     /// Lifetime of manager and node certificates, in seconds; they are renewed after two thirds of it [default: 2592000, 30 days]
     #[arg(long, value_name = "SECONDS")]
     pub certificate_life_s: Option<u64>,
-    /// Existing directory into which the leader writes scheduled backups [default: none are written]
+    /// Existing directory into which the leader writes scheduled backups [default: `backups` in the data directory, with at most a tenth of its disk]
     #[arg(long, value_name = "DIR")]
     pub backup_dir: Option<PathBuf>,
     /// Time between backups, for example 15m or 24h [default: 1h]

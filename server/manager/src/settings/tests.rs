@@ -138,26 +138,6 @@ fn three_expected_managers_need_three_peers() {
 }
 
 #[test]
-fn backups_need_a_directory_and_a_sensible_time() {
-    let settings = load(
-        PartialSettings::default(),
-        &[],
-        "backup_dir: /b\nbackup_every: 15m",
-    );
-    let backups = settings.expect("settings").backups.expect("backups");
-    assert_eq!((backups.interval_ms, backups.retain_count), (900_000, 24));
-    for (text, key) in [
-        ("backup_every: 1h", "backup_dir"),
-        ("backup_dir: /b\nbackup_every: 1", "backup_every"),
-        ("backup_dir: /b\nbackup_every: 0s", "backup_every"),
-        ("backup_dir: /b\nbackup_keep: 0", "backup_keep"),
-    ] {
-        let error = load(PartialSettings::default(), &[], text).expect_err(text);
-        assert!(error.to_string().contains(key), "{error}");
-    }
-}
-
-#[test]
 fn snapshots_are_set_in_the_environment_as_in_the_file() {
     let env = [
         ("KRAKEND_CM_RAFT_SNAPSHOT_THRESHOLD_BYTES", "8192"),

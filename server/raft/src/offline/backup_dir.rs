@@ -20,6 +20,10 @@ use super::{
     peek_backup, verify_backup,
 };
 
+/// The directory of scheduled backups within the data directory, unless another is set.
+pub const DEFAULT_BACKUP_DIR: &str = "backups";
+/// Retained whatever their size, so that one damaged file does not leave none.
+const MIN_RETAINED_COUNT: usize = 2;
 const PREFIX: &str = "krakend-";
 const SUFFIX: &str = ".backup";
 const ENCRYPTED_SUFFIX: &str = ".backup.age";
@@ -29,6 +33,8 @@ const ENCRYPTED_SUFFIX: &str = ".backup.age";
 pub struct BackupDirectory {
     pub dir: PathBuf,
     pub retain_count: usize,
+    /// If set, fewer backups are retained when they take more than this together.
+    pub max_bytes: Option<u64>,
     /// The manager's data directory, which has priority if it is on the same disk.
     pub data_dir: PathBuf,
     /// The setting for the data disk's reserve.
@@ -115,7 +121,7 @@ impl BackupDirectory {
         let (bytes, has_retried) = self.write_with_retries(source, meta, &lineage)?;
 
         let BackupListing { own, mut foreign } = self.list(&lineage)?;
-        let surplus = own.len().saturating_sub(self.retain_count);
+        let surplus = own.len() - self.count_retained(&own);
         for name in &own[..surplus] {
             self.remove(name)?;
         }
@@ -128,6 +134,19 @@ impl BackupDirectory {
             is_volume_full: lacks_space && retained_count < self.retain_count,
             newest_foreign: foreign.pop(),
         })
+    }
+
+    /// Returns how many of the newest of `own` fit the limits.
+    fn count_retained(&self, own: &[String]) -> usize {
+        let size = |name| fs::metadata(self.dir.join(name)).map_or(0, |metadata| metadata.len());
+        let mut total_bytes = 0;
+        let fitting = own.iter().rev().take_while(|name| {
+            total_bytes += size(*name);
+            self.max_bytes
+                .is_none_or(|max_bytes| total_bytes <= max_bytes)
+        });
+        let count = fitting.count().max(MIN_RETAINED_COUNT);
+        count.min(self.retain_count).min(own.len())
     }
 
     /// Deletes old backups until one like the newest fits. Returns whether it deleted any.

@@ -16,7 +16,9 @@ mod recover;
 mod restore;
 
 pub use backup::{BackupContents, BackupSource, RecordKindStats, read_backup};
-pub use backup_dir::{BackupDirectory, BackupDirectoryError, StoredBackup, backup_file_name};
+pub use backup_dir::{
+    BackupDirectory, BackupDirectoryError, DEFAULT_BACKUP_DIR, StoredBackup, backup_file_name,
+};
 pub use encryption::{BackupEncryptionError, BackupRecipients, decrypt_backup};
 pub use error::OfflineError;
 pub use inspect::{DataDirReport, StoredMember, inspect_data_dir};

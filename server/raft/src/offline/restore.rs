@@ -12,9 +12,15 @@ use super::{
 };
 use crate::types::ManagerNode;
 
-/// Entries that a directory may contain and still count as empty: the group secret, which the manager needs anyway, and entries
-/// left by the file system or an interrupted restore.
-const IGNORED_ENTRIES: [&str; 4] = ["group-secret", "lock", "lost+found", "replacement.new"];
+/// Entries that a directory may contain and still count as empty: the group secret, which the manager needs anyway, its
+/// backups, and entries left by the file system or an interrupted restore.
+const IGNORED_ENTRIES: &[&str] = &[
+    "group-secret",
+    super::DEFAULT_BACKUP_DIR,
+    "lock",
+    "lost+found",
+    "replacement.new",
+];
 
 /// Options for restoring a backup.
 #[derive(Clone, Debug)]

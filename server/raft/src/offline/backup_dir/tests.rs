@@ -8,6 +8,7 @@ fn directory(dir: &Path, retain_count: usize) -> BackupDirectory {
     BackupDirectory {
         dir: dir.into(),
         retain_count,
+        max_bytes: None,
         data_dir: "/proc".into(),
         reserve_bytes: None,
         recipients: None,
@@ -150,4 +151,19 @@ fn encrypted_backups_share_the_retention_and_another_group_s_are_spared() {
     assert_eq!(names, [foreign, stored[1].clone(), stored[2].clone()]);
     let error = verify_backup(&dir.path().join(&stored[2])).unwrap_err();
     assert!(error.to_string().contains("is encrypted"), "{error}");
+}
+
+#[test]
+fn a_size_limit_retains_the_newest_that_fit_and_at_least_two() {
+    let dir = tempfile::tempdir().unwrap();
+    let limited = BackupDirectory {
+        max_bytes: Some(350 * 1024),
+        ..directory(dir.path(), 24)
+    };
+    for index in 1..=5 {
+        limited.store(&source(100), &meta(index)).unwrap();
+    }
+    assert_eq!(own_indexes(&limited), [3, 4, 5]);
+    limited.store(&source(400), &meta(6)).unwrap();
+    assert_eq!(own_indexes(&limited), [5, 6]);
 }

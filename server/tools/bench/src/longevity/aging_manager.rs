@@ -34,6 +34,7 @@ impl AgingManager {
         let backups = BackupDirectory {
             dir: dir.join("backups"),
             retain_count: RETAINED_BACKUPS,
+            max_bytes: None,
             data_dir: dir.join("data"),
             reserve_bytes: None,
             recipients: None,
