@@ -71,15 +71,31 @@ services:
     command: [--advertise, manager-3]
     volumes: [manager-3:/var/lib/krakend-cluster-manager, manager-secrets:/run/secrets/manager:ro, join-secrets:/run/secrets/join:ro]
 
+  # Fetches the CA of the managers' certificates. The join secret proves that it is theirs.
+  https-ca:
+    <<: *manager-image
+    user: root
+    depends_on: [manager-1]
+    entrypoint: [sh, -ec]
+    command:
+      - |
+        krakend-cluster-manager https-ca --seed manager-1:7000 --join-secret-file /run/secrets/join/default >/ca/https-ca.pem.new
+        mv /ca/https-ca.pem.new /ca/https-ca.pem
+    volumes: [https-ca:/ca, join-secrets:/run/secrets/join:ro]
+
   # Publishes ./gateway if it has changed. After an edit: docker compose run --rm publish
   publish:
     <<: [*manager-image, *hardened]
-    depends_on: [manager-1, manager-2, manager-3]
+    depends_on:
+      manager-2: {condition: service_started}
+      manager-3: {condition: service_started}
+      https-ca: {condition: service_completed_successfully}
     command: [config, publish, /etc/krakend, --if-changed, --wait]
     environment:
-      KRAKEND_CM_SERVER: http://manager-1:9897,http://manager-2:9897,http://manager-3:9897
+      KRAKEND_CM_SERVER: https://manager-1:9897,https://manager-2:9897,https://manager-3:9897
+      KRAKEND_CM_CA_FILE: /run/ca/https-ca.pem
       KRAKEND_CM_TOKEN_FILE: /run/secrets/manager/admin-token
-    volumes: [./gateway:/etc/krakend:ro, manager-secrets:/run/secrets/manager:ro]
+    volumes: [./gateway:/etc/krakend:ro, https-ca:/run/ca:ro, manager-secrets:/run/secrets/manager:ro]
 
   node:
     <<: [*node-image, *hardened]
@@ -122,8 +138,10 @@ services:
   prometheus:
     image: prom/prometheus:v2.42.0
     restart: unless-stopped
+    depends_on:
+      https-ca: {condition: service_completed_successfully}
     ports: ["127.0.0.1:${PROMETHEUS_PORT:-9090}:9090"]
-    volumes: [./prometheus.yml:/etc/prometheus/prometheus.yml:ro, ../monitoring/rules.yml:/etc/prometheus/rules.yml:ro]
+    volumes: [./prometheus.yml:/etc/prometheus/prometheus.yml:ro, ../monitoring/rules.yml:/etc/prometheus/rules.yml:ro, https-ca:/run/ca:ro]
 
 volumes:
   manager-1:
@@ -131,3 +149,4 @@ volumes:
   manager-3:
   manager-secrets:
   join-secrets:
+  https-ca:

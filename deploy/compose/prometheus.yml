@@ -7,6 +7,8 @@ rule_files:
 
 scrape_configs:
   - job_name: krakend-managers
+    scheme: https
+    tls_config: {ca_file: /run/ca/https-ca.pem}
     static_configs:
       - targets: ["manager-1:9897", "manager-2:9897", "manager-3:9897"]
 

@@ -20,8 +20,9 @@
 # The address on which all ports listen.
 #listen: 0.0.0.0
 
-# Web interface and API. `auto` makes them HTTPS with a certificate that the group signs.
-#https: auto
+# Your own certificate for the dashboard and API. Default: one that the group signs.
+#https_certificate_file: /etc/krakend/tls/fullchain.pem
+#https_key_file: /etc/krakend/tls/key.pem
 
 # Group, configurations, statistics, keys. It must survive a reboot.
 #data_dir: /var/lib/krakend-cluster-manager

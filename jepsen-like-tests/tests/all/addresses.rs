@@ -94,7 +94,8 @@ impl NamespaceCluster {
 
     /// Starts the manager and returns the path of a join token file for nodes.
     async fn start_manager(&mut self, hosts_file: &str, settings: &str) -> Result<PathBuf> {
-        self.start(0, "krakend-cluster-manager", hosts_file, settings)?;
+        let settings = format!("{settings}\nhttps: off");
+        self.start(0, "krakend-cluster-manager", hosts_file, &settings)?;
         let body = json!({ "fleet": "default", "ttl_s": 3_600, "max_uses": 10 });
         let token = until("a join token", TIMEOUT, || async {
             let response = self.request(HttpRequest::json("POST", "/v1/join-tokens", &body));

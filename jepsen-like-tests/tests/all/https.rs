@@ -4,7 +4,6 @@ use std::{io::Write, process::Stdio, time::Duration};
 
 use anyhow::{Result, ensure};
 use jepsen_like_tests::{
-    http::HttpRequest,
     managers::{ManagerProcess, PORTS_PER_MANAGER, write_secret},
     options::sibling_bin_dir,
     ports,
@@ -56,7 +55,7 @@ async fn start_https_manager(settings: &str) -> Result<(tempfile::TempDir, Manag
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn https_works_with_a_generated_certificate_and_with_a_replaceable_custom_one() -> Result<()>
 {
-    let (dir, manager) = start_https_manager("https: auto\n").await?;
+    let (dir, manager) = start_https_manager("").await?;
     let (ca, token) = (
         manager.data_dir().join("https-ca.pem"),
         manager.admin_token_path(),
@@ -71,17 +70,12 @@ async fn https_works_with_a_generated_certificate_and_with_a_replaceable_custom_
         })
         .await?;
     }
-    let plain = HttpRequest::get("/livez")
-        .send(manager.http, TIMEOUT)
-        .await?;
-    assert_eq!(plain.status.as_u16(), 400);
-    ensure!(plain.excerpt().contains("https://"), "{}", plain.excerpt());
-
-    // The certificate does not verify against another group's CA.
+    // The token's own CA is trusted whatever the file says. Another group's token and CA verify nothing.
     let (other, second) = start_https_manager("https: auto\n").await?;
     let other_ca = second.data_dir().join("https-ca.pem");
     let server = format!("https://127.0.0.1:{}", manager.http.port());
-    let rejected = cli_status(&server, &other_ca, &token)
+    cli_status(&server, &other_ca, &token).await?;
+    let rejected = cli_status(&server, &other_ca, &second.admin_token_path())
         .await
         .expect_err("refused");
     ensure!(format!("{rejected:#}").contains("TLS"), "{rejected:#}");

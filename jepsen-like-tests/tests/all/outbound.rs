@@ -44,7 +44,12 @@ async fn requests_to_the_outside_go_through_the_proxy() -> Result<()> {
     ensure!(tested["delivered"] == true, "{tested}");
     let mut status = tokio::process::Command::from(command(
         &group,
-        &["whoami", "--server", "http://manager.invalid"],
+        &[
+            "whoami",
+            "--server",
+            "http://manager.invalid",
+            "--allow-http",
+        ],
     )?);
     status.env("HTTP_PROXY", &proxy_url).output().await?;
 
@@ -69,6 +74,7 @@ async fn the_command_line_trusts_the_authorities_in_ssl_cert_file() -> Result<()
         anyhow::Ok(
             command
                 .env_remove("KRAKEND_CM_CA_FILE")
+                .env("KRAKEND_CM_TOKEN", "one that pins no CA")
                 .env(variable, group.ca_file())
                 .output()?,
         )
@@ -76,7 +82,7 @@ async fn the_command_line_trusts_the_authorities_in_ssl_cert_file() -> Result<()
     until("the manager is trusted", TIMEOUT, || async {
         let output = whoami("SSL_CERT_FILE")?;
         Ok(PollResult::ready_if(
-            output.status.success(),
+            String::from_utf8_lossy(&output.stderr).contains("sign in again"),
             format!("{output:?}"),
         ))
     })

@@ -64,10 +64,11 @@ impl PrometheusServer {
             ensure!(text.contains(&name), "{name} is not in the example");
             text = text.replace(&name, &manager.http.to_string());
         }
-        if group.scheme == "https" {
-            text = enable_https(&text, &group.ca_file())?;
-        }
         let text = text
+            .replace(
+                "/etc/prometheus/krakend-ca.pem",
+                &group.ca_file().display().to_string(),
+            )
             .replace(
                 "/etc/prometheus/krakend-token",
                 &token_file.display().to_string(),
@@ -118,17 +119,6 @@ impl PrometheusServer {
         })
         .await
     }
-}
-
-/// Applies exactly the changes for HTTPS that the example's header comment describes.
-fn enable_https(example: &str, ca_file: &Path) -> Result<String> {
-    let lines = example.matches("#tls_config:").count();
-    ensure!(lines == 3, "{lines} lines of tls_config in the example");
-    let text = example
-        .replace("#tls_config:", "tls_config:")
-        .replace("url: http://", "url: https://");
-    let ca_file = ca_file.display().to_string();
-    Ok(text.replace("/etc/prometheus/krakend-ca.pem", &ca_file))
 }
 
 fn run_promtool(bin_dir: &Path, arguments: &[&str], file: &Path) -> Result<()> {

@@ -108,6 +108,7 @@ alarm_kinds! {
     DuplicateId "duplicate-id" Nodes Warning 0 "duplicate id{on}";
     Drift "drift" Drift Warning 0 "changed gateway files";
     ApiKeyExpiring "api-key-expiring" Access Warning 0 "API key {subject} {expires soon|was about to expire}";
+    PlainHttp "plain-http" Access Warning 0 "callers {use|used} plain HTTP";
     RestoreUnreviewed "restore-unreviewed" Access Warning 0 "a restore {awaits|awaited} review";
     RevocationsRecovered "revocations-recovered" Access Warning 0 "a restore had lost revocations";
     LicenseExpiring "license-expiring" License Warning 0 "licence expiring";

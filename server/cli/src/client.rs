@@ -1,5 +1,7 @@
 //! The HTTP client for the managers' API, with failover between managers.
 
+mod server_url;
+
 use std::{
     io::Read,
     sync::{
@@ -9,14 +11,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use bytes::Bytes;
 use flate2::read::GzDecoder;
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use krakend_api::Problem;
-use krakend_connect::HttpClient;
+use krakend_connect::{CaPin, HttpClient};
 
 use super::{
     credentials::{Credentials, ExchangedToken, IdTokenSource},
@@ -34,6 +36,8 @@ const MAX_PROBLEM_BYTES: usize = 1 << 20;
 /// Sends API requests to a manager, and fails over to the next one if it does not respond.
 pub struct ApiClient {
     servers: Vec<String>,
+    /// Whether any of them was named with `http://`, and is contacted with HTTPS.
+    has_changed_scheme: bool,
     /// The index of the server that responded last. It is tried first, so that a frozen one costs a command only one timeout.
     preferred: AtomicUsize,
     credentials: Arc<Credentials>,
@@ -101,30 +105,36 @@ pub struct UnreachableError(pub String);
 impl ApiClient {
     pub fn new(options: &ClientOptions) -> anyhow::Result<Self> {
         let target = ConnectionSettings::load(options)?;
-        let mut client = Self::with_credentials(&target, Credentials::None)?;
-        client.credentials = Credentials::shared(target.token)?;
-        Ok(client)
+        // A mistake in the servers is reported before a missing token.
+        Self::resolve_servers(&target)?;
+        Self::with_credentials(&target, Credentials::shared(target.token.clone())?)
     }
 
     pub(crate) fn with_credentials(
         target: &ConnectionSettings,
-        credentials: Credentials,
+        credentials: impl Into<Arc<Credentials>>,
     ) -> anyhow::Result<Self> {
-        for server in &target.servers {
-            // Checked first, because the other messages quote the address.
-            if server.contains('@') {
-                bail!("--server takes no user or password: pass a token with --token-file");
+        let credentials = credentials.into();
+        let ca_file = target.ca_file.as_deref();
+        let http = match &*credentials {
+            Credentials::Token(token) if let Some(pin) = CaPin::in_token(token) => {
+                HttpClient::with_pin(pin, ca_file, "--ca-file")?
             }
-            if !server.starts_with("http://") && !server.starts_with("https://") {
-                bail!("--server {server}: write http://HOST:PORT or https://HOST:PORT");
-            }
-        }
+            _ => HttpClient::new(ca_file, "--ca-file")?,
+        };
+        let servers = Self::resolve_servers(target)?;
         Ok(Self {
-            credentials: Arc::new(credentials),
-            servers: target.servers.clone(),
+            credentials,
+            has_changed_scheme: servers != target.servers,
+            servers,
             preferred: AtomicUsize::new(0),
-            http: HttpClient::new(target.ca_file.as_deref(), "--ca-file")?,
+            http,
         })
+    }
+
+    fn resolve_servers(target: &ConnectionSettings) -> anyhow::Result<Vec<String>> {
+        let resolve = |server: &String| server_url::resolve(server, target.allows_http);
+        target.servers.iter().map(resolve).collect()
     }
 
     /// Returns the API token. A workload's is exchanged first, and again before it expires.
@@ -180,6 +190,7 @@ impl ApiClient {
     pub fn pinned_to(&self, server: &str) -> Self {
         Self {
             servers: vec![server.to_owned()],
+            has_changed_scheme: self.has_changed_scheme,
             preferred: AtomicUsize::new(0),
             credentials: self.credentials.clone(),
             http: self.http.clone(),
@@ -200,7 +211,7 @@ impl ApiClient {
                 Err(reason) => failures.push(reason),
             }
         }
-        Err(unreachable_error(&failures))
+        Err(unreachable_error(&failures, self.has_changed_scheme))
     }
 
     /// Sends a request and returns the response body. A problem response becomes an error that says what went wrong and what to
@@ -288,7 +299,7 @@ impl ApiClient {
                 Err(reason) => failures.push(reason),
             }
         }
-        Err(unreachable_error(&failures))
+        Err(unreachable_error(&failures, self.has_changed_scheme))
     }
 
     /// Sends a GET whose response may be large or long-lived. The caller reads the body.
@@ -340,7 +351,7 @@ impl ApiClient {
                 Err(_) => failures.push(format_timeout(server, api_request)),
             }
         }
-        Err(unreachable_error(&failures))
+        Err(unreachable_error(&failures, self.has_changed_scheme))
     }
 
     fn request_builder(
@@ -439,11 +450,14 @@ fn format_timeout(server: &str, request: &ApiRequest) -> String {
     format!("{server} did not answer within {timeout_s} s; {effect}")
 }
 
-fn unreachable_error(failures: &[String]) -> anyhow::Error {
+fn unreachable_error(failures: &[String], has_changed_scheme: bool) -> anyhow::Error {
     let mut text = failures.join("\n");
     // Suggest other addresses only if every connection failed. A server that responded had the right address.
     if failures.iter().all(|it| it.contains(" does not answer: ")) {
         text.push_str("\nName managers with --server, KRAKEND_CM_SERVER or a profile");
+        if has_changed_scheme {
+            text = format!("{text}\n{}", server_url::HTTPS_ADVICE);
+        }
     }
     UnreachableError(text).into()
 }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{ArgMatches, Args, parser::ValueSource};
+use clap::{ArgMatches, Args, builder::BoolishValueParser, parser::ValueSource};
 
 use super::{credentials::IdTokenSource, output::OutputFormat};
 
@@ -28,9 +28,12 @@ pub struct ClientOptions {
         value_name = "FILE"
     )]
     pub token_file: Option<PathBuf>,
-    /// CA certificates to verify the managers' HTTPS certificates [default: the system's trusted certificates]
+    /// CA certificates to verify the managers' HTTPS certificates, besides the CA that a token identifies [default: the system's trusted certificates]
     #[arg(long, global = true, env = "KRAKEND_CM_CA_FILE", value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
+    /// Use plain HTTP for an http:// server on another machine, which exposes the token to the network [default: HTTPS is used]
+    #[arg(long, global = true, env = "KRAKEND_CM_ALLOW_HTTP", value_parser = BoolishValueParser::new())]
+    pub allow_http: bool,
     /// Profile to use from --config [default: the file's `current` profile]
     #[arg(long, global = true, env = "KRAKEND_CM_PROFILE", value_name = "NAME")]
     pub profile: Option<String>,

@@ -82,6 +82,7 @@ pub struct ConnectionSettings {
     pub servers: Vec<String>,
     pub token: Option<TokenSource>,
     pub ca_file: Option<PathBuf>,
+    pub allows_http: bool,
     /// The fleet of commands without `--fleet`.
     pub fleet: Option<String>,
 }
@@ -178,6 +179,7 @@ impl ConnectionSettings {
                 flags.profile,
             ),
             servers: servers.unwrap_or_default(),
+            allows_http: options.allow_http,
             token: by_precedence(token, flags.token_file, from_profile, flags.profile),
             ca_file: by_precedence(
                 options.ca_file.clone(),

@@ -441,4 +441,5 @@ pub enum Command {
         fleet: FleetName,
         command: Box<crate::CatalogCommand>,
     },
+    RecordCaSuccession(Box<crate::CaSuccession>),
 }

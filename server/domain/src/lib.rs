@@ -167,8 +167,9 @@ pub use rollout::{
     plan_batches,
 };
 pub use secret::{
-    ActiveSecretRecord, CertificateLifetime, ManagerSecrets, NodeCertificateInfo, SecretDependents,
-    SecretId, SecretRotationStep, incoming_secret, next_secret_step, voters_without,
+    ActiveSecretRecord, CaSuccession, CertificateLifetime, ManagerSecrets, NodeCertificateInfo,
+    SecretDependents, SecretId, SecretRotationStep, incoming_secret, next_secret_step,
+    voters_without,
 };
 pub use series::{
     CompactSample, DAY_MS, DEFAULT_STATISTICS_BYTES, ErrorStatusCount, HOUR_MS, LiveSample,

@@ -146,6 +146,8 @@ pub enum RecordKey {
     KeyUsageStart,
     Endpoint(FleetName, crate::CountedEndpoint),
     CatalogProgress(FleetName),
+    /// This and the following records exist from feature level 15 on.
+    CaSuccessions,
 }
 
 /// A persisted record that cannot be read.
@@ -211,6 +213,7 @@ impl RecordKey {
             Self::StagedBody(_) => "staged body",
             Self::StagedChunk(..) => "staged chunk",
             Self::Secret => "secret",
+            Self::CaSuccessions => "successions of CAs",
             Self::Certificate(_) => "certificate",
             Self::LicenseNotes => "licence notes",
             Self::InputUsage(..) => "input usage",

@@ -46,6 +46,20 @@ pub struct ActiveSecretRecord {
     pub former: Vec<SecretId>,
 }
 
+/// Certificates with which one secret's HTTPS CA vouches for a newer one's. API tokens pin the CA
+/// of their creation, and these outlive its secret.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CaSuccession {
+    pub from: SecretId,
+    pub to: SecretId,
+    pub certificates_pem: String,
+}
+
+impl CaSuccession {
+    /// Each adds a kilobyte to a TLS handshake, which clients limit to 64 KiB.
+    pub const MAX_RECORDS: usize = 48;
+}
+
 impl ActiveSecretRecord {
     const MAX_FORMER: usize = 8;
 

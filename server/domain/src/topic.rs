@@ -43,7 +43,10 @@ impl WatchTopic {
     /// The topic that a record belongs to, or `None` for internal records that cannot be watched.
     pub(crate) fn for_record(key: &RecordKey) -> Option<Self> {
         match key {
-            RecordKey::Manager(_) | RecordKey::Secret | RecordKey::Keyring => Some(Self::Managers),
+            RecordKey::Manager(_)
+            | RecordKey::Secret
+            | RecordKey::CaSuccessions
+            | RecordKey::Keyring => Some(Self::Managers),
             RecordKey::Node(_)
             | RecordKey::Certificate(_)
             | RecordKey::NodeNote(_)

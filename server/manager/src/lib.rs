@@ -32,6 +32,7 @@ mod memory;
 mod nodes;
 mod notifications;
 mod peer_status;
+mod plain_callers;
 mod propose;
 mod provision;
 mod rate_limit;

@@ -27,7 +27,7 @@ mod snapshots;
 
 pub use backups::BackupSettings;
 pub use fleet_files::FleetSecretFile;
-pub use https::{HttpsMode, HttpsSettings};
+pub use https::{HttpsMode, HttpsSettings, PlainHttpPolicy};
 pub use influx::InfluxSettings;
 pub use partial::PartialSettings;
 
@@ -41,6 +41,7 @@ const SOURCES: SettingsSources = SettingsSources {
         "token",
         "token_file",
         "ca_file",
+        "allow_http",
         "profile",
         "fleet",
         "config",

@@ -167,7 +167,7 @@ fn check_stack(report: &mut ScenarioReport) -> Result<()> {
                 "the admin token has {} characters",
                 token.len()
             );
-            http::get(DASHBOARD, "/")?;
+            http::get(DASHBOARD, "/readyz")?;
             retry(90, || {
                 let result: Value = serde_json::from_str(&http::get(
                     PROMETHEUS_API,

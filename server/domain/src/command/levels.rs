@@ -45,6 +45,7 @@ impl Command {
             Self::SetNodeConditions(_) => crate::CONDITION_LEVEL,
             Self::RecordInputs { .. } | Self::RequireDeclarations { .. } => crate::USAGE_LEVEL,
             Self::Catalog { .. } => crate::CATALOG_LEVEL,
+            Self::RecordCaSuccession(_) => crate::SAFE_DEFAULTS_LEVEL,
             Self::Access(command) => command.change.needs_level(),
             Self::RecordSamples { .. } | Self::SetBudget(_) | Self::ConfirmBudget { .. } => {
                 BUDGET_LEVEL

@@ -186,6 +186,7 @@ pub struct ClusterState {
     pub(crate) node_conditions: OrdMap<NodeId, crate::NodeConditions>,
     pub(crate) rule_combination: crate::RuleCombination,
     pub(crate) restore_review: crate::RestoreReview,
+    pub(crate) ca_successions: imbl::Vector<crate::CaSuccession>,
     pub(crate) team_acknowledgements: OrdMap<u64, ()>,
     pub(crate) key_usage: crate::key_usage::UsageStore,
     pub(crate) endpoints: Table<crate::EndpointRecord>,
@@ -322,6 +323,7 @@ impl ApplyTransaction<'_> {
             Command::UploadChunk(chunk) => self.apply_upload_chunk(chunk),
             Command::DropUpload { upload } => self.apply_drop_upload(*upload),
             Command::UseSecret { id, by } => self.apply_use_secret(*id, by),
+            Command::RecordCaSuccession(succession) => Ok(self.apply_ca_succession(succession)),
             Command::RecordCertificate {
                 node_id,
                 certificate,

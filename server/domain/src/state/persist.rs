@@ -58,6 +58,7 @@ impl ClusterState {
                 self.upload_chunks.get(&(*upload, *part)).map(encode)
             }
             RecordKey::Secret => encode_unless_default(&self.secret),
+            RecordKey::CaSuccessions => encode_unless_default(&self.ca_successions),
             RecordKey::Certificate(id) => self.certificates.get(id).map(encode),
             RecordKey::LicenseNotes => encode_unless_default(&self.license_tracking),
             RecordKey::NodeNote(id) => self.gossip_blockages.get(id).map(encode),
@@ -240,6 +241,7 @@ impl ClusterState {
                     .insert((*upload, *part), decode(&key, value)?);
             }
             RecordKey::Secret => self.secret = decode(&key, value)?,
+            RecordKey::CaSuccessions => self.ca_successions = decode(&key, value)?,
             RecordKey::Certificate(id) => {
                 self.certificates.insert(*id, decode(&key, value)?);
             }

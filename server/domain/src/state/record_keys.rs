@@ -70,7 +70,7 @@ impl ClusterState {
                     .keys()
                     .map(|(upload, part)| RecordKey::StagedChunk(*upload, *part)),
             )
-            .chain([RecordKey::Secret])
+            .chain([RecordKey::Secret, RecordKey::CaSuccessions])
             .chain(
                 self.certificates
                     .keys()

@@ -1,11 +1,48 @@
 //! Records the id of the group secret in use, and which secret's CA signed each node's certificate.
 
-use super::ApplyTransaction;
+use super::{ApplyTransaction, ClusterState};
 use crate::{
-    CommandError, CommandOutput, EventKind, NodeCertificateInfo, NodeId, RecordKey, SecretId,
+    CaSuccession, CommandError, CommandOutput, EventKind, NodeCertificateInfo, NodeId, RecordKey,
+    SecretId,
 };
 
+impl ClusterState {
+    pub fn has_ca_succession(&self, from: SecretId, to: SecretId) -> bool {
+        let mut stored = self.ca_successions.iter();
+        stored.any(|succession| succession.from == from && succession.to == to)
+    }
+
+    /// One path from each earlier CA to that of `secret`, with every step before its next. A CA whose
+    /// rotation was abandoned is on no path, so no token comes to trust it.
+    pub fn ca_successions_to(&self, secret: SecretId) -> Vec<&CaSuccession> {
+        let mut reached = vec![secret];
+        let mut steps = Vec::new();
+        while let Some(step) = self
+            .ca_successions
+            .iter()
+            .rfind(|step| reached.contains(&step.to) && !reached.contains(&step.from))
+        {
+            reached.push(step.from);
+            steps.push(step);
+        }
+        steps.reverse();
+        steps
+    }
+}
+
 impl ApplyTransaction<'_> {
+    pub(super) fn apply_ca_succession(&mut self, succession: &CaSuccession) -> CommandOutput {
+        if self.state.has_ca_succession(succession.from, succession.to) {
+            return CommandOutput::Unchanged;
+        }
+        self.state.ca_successions.push_back(succession.clone());
+        if self.state.ca_successions.len() > CaSuccession::MAX_RECORDS {
+            self.state.ca_successions.pop_front();
+        }
+        self.mark_changed(RecordKey::CaSuccessions);
+        CommandOutput::Done
+    }
+
     /// Switches to another group secret. The leader has already checked that every voter has it.
     pub(super) fn apply_use_secret(
         &mut self,
@@ -64,6 +101,27 @@ mod tests {
             command,
         };
         state.apply(1, &entry).result
+    }
+
+    #[test]
+    fn successions_lead_from_every_earlier_ca_to_the_current_one_and_to_no_other() {
+        let mut state = bootstrapped();
+        for (from, to) in [(1, 2), (2, 9), (2, 3), (3, 4)] {
+            let succession = crate::CaSuccession {
+                from: SecretId([from; 8]),
+                to: SecretId([to; 8]),
+                certificates_pem: format!("{from}>{to}"),
+            };
+            apply(
+                &mut state,
+                Command::RecordCaSuccession(Box::new(succession)),
+            )
+            .unwrap();
+        }
+        let loaded = ClusterState::from_records(state.records()).unwrap();
+        let steps = loaded.ca_successions_to(SecretId([3; 8]));
+        let steps = Vec::from_iter(steps.iter().map(|step| &step.certificates_pem));
+        assert_eq!(steps, ["1>2", "2>3"]);
     }
 
     fn use_secret(byte: u8) -> Command {

@@ -38,7 +38,7 @@ use crate::{
     incidents::IncidentView,
     licensing::LicenseService,
     nodes::NodeServiceContext,
-    restore_review,
+    plain_callers, restore_review,
     settings::ManagerConfig,
     trust::CredentialStore,
 };
@@ -91,6 +91,7 @@ pub fn all_alarms(context: &AlarmContext, view: &StateView) -> Vec<ActiveAlarm> 
     let alarms = [
         backups::alarm(&context.settings, state),
         restore_review::alarm(state),
+        plain_callers::alarm(state, clock::group_time_ms(state)),
         epoch::alarm(
             &context.group,
             &context.gossip,

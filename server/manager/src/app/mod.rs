@@ -236,20 +236,13 @@ pub(crate) async fn open(
 
 fn log_listen_addresses(settings: &ManagerConfig, group: &GroupHandle) {
     tracing::info!(
-        "manager {} ({}) listens: web and API {}://{}, nodes {}, managers {}",
+        "manager {} ({}) listens: web and API https://{}, nodes {}, managers {}",
         settings.name,
         group.identity().manager_id,
-        settings.https.scheme(),
         settings.listen_http,
         settings.listen_nodes,
         settings.listen_managers
     );
-    if !settings.https.is_enabled() && !http::is_loopback(&settings.listen_http) {
-        tracing::warn!(
-            "the dashboard and API on {} use plain HTTP beyond this machine, so tokens can be intercepted: set `https: auto` or `https_certificate_file`, put TLS in front, or listen on loopback",
-            settings.listen_http
-        );
-    }
 }
 
 fn open_verifier(settings: &ManagerConfig) -> anyhow::Result<LicenseVerifier> {

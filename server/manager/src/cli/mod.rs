@@ -125,7 +125,7 @@ pub enum CliCommand {
     /// The manager becomes a single-member group. Run this on the manager's machine while the manager is stopped. `--dry-run` shows which data would be kept and which lost;
     /// compare its output on every remaining machine.
     Recover(offline::RecoverArgs),
-    /// Fetch the CA certificate of `https: auto`
+    /// Fetch the CA of the managers' generated HTTPS certificates
     ///
     /// A join secret authenticates the manager.
     HttpsCa(https_ca::HttpsCaArgs),

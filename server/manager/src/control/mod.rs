@@ -62,6 +62,7 @@ const MAX_CONCURRENT_TRANSITIONS: usize = 128;
 const TICK_INTERVAL: Duration = Duration::from_secs(60);
 /// Delay before retrying a failed write of the admin token file.
 const WRITE_RETRY_DELAY: Duration = Duration::from_secs(5);
+const FIRST_TOKEN_AUTHOR: &str = "bootstrap";
 
 /// The shared dependencies of the control loops.
 pub struct ControlLoopContext {
@@ -192,6 +193,7 @@ async fn run_leader_term(control: &Arc<ControlLoopContext>, term: u64, seeds: &m
         }
         commands.extend(clock_skew::reports(control, &view.state));
         commands.extend(initial_secret_command(control, &view.state));
+        commands.extend(ca_succession_commands(control, &view.state));
         commands.extend(budget.due_commands(control, &view.state));
         commands.extend(pruner.due_commands(
             &view.state,
@@ -305,13 +307,13 @@ async fn raise_feature_level(control: &ControlLoopContext, bootstrapped: bool) -
 }
 
 fn first_token(keys: &DerivedSecretKeys, group_id: uuid::Uuid) -> TokenRecord {
-    let text = keys.first_token_text(group_id);
+    let text = keys.first_token_text(group_id, supported_level());
     TokenRecord {
         id: group_id,
         name: "admin".into(),
         role: krakend_domain::TokenRole::Admin,
         sha256: krakend_domain::Digest(sha2::Sha256::digest(text.as_bytes()).into()),
-        created_by: "bootstrap".into(),
+        created_by: FIRST_TOKEN_AUTHOR.into(),
         expires_ms: None,
     }
 }
@@ -326,6 +328,21 @@ fn initial_secret_command(
         id: control.trust.ring().in_use().id,
         by: control.settings.name.clone(),
     })
+}
+
+/// Lets the tokens of each held secret trust the next one, while this manager can still sign with both.
+fn ca_succession_commands(
+    control: &ControlLoopContext,
+    state: &krakend_domain::ClusterState,
+) -> Vec<Command> {
+    if state.meta().feature_level < krakend_domain::SAFE_DEFAULTS_LEVEL {
+        return Vec::new();
+    }
+    let missing = control.trust.ring().missing_ca_successions(state);
+    let missing =
+        missing.inspect_err(|error| tracing::error!("cannot sign the next HTTPS CA: {error}"));
+    let successions = missing.unwrap_or_default().into_iter().map(Box::new);
+    successions.map(Command::RecordCaSuccession).collect()
 }
 
 fn register_command(control: &ControlLoopContext) -> Command {
@@ -379,11 +396,14 @@ fn write_admin_token(
     let path = control.settings.data_dir.join("admin-token");
     // The token's id is the id of the original group. The current group id differs after a restore or recovery.
     let ring = control.trust.ring();
-    let token_text = state.tokens().find_map(|token| {
-        let keys = ring
+    let mut first_tokens = state
+        .tokens()
+        .filter(|token| token.created_by == FIRST_TOKEN_AUTHOR);
+    let token_text = first_tokens.find_map(|token| {
+        let mut texts = ring
             .all()
-            .find(|keys| *token == first_token(keys, token.id));
-        keys.map(|keys| keys.first_token_text(token.id))
+            .flat_map(|keys| keys.possible_token_texts(token.id));
+        texts.find(|text| sha2::Sha256::digest(text.as_bytes())[..] == token.sha256.0)
     });
     let Some(token_text) = token_text.filter(|_| !path.exists()) else {
         return Ok(());

@@ -31,7 +31,11 @@ use std::{
 };
 
 use anyhow::Context;
-use axum::{Router, middleware::from_fn, routing::get};
+use axum::{
+    Router,
+    middleware::{from_fn, from_fn_with_state},
+    routing::get,
+};
 use futures::FutureExt as _;
 use krakend_gossip::GossipHandle;
 use krakend_raft::GroupHandle;
@@ -45,7 +49,7 @@ use crate::{
     nodes::NodeServiceContext, settings::ManagerConfig, trust::CredentialStore, watch::TopicWatch,
 };
 use handlers::{assets, handbook, statistics};
-use middleware::{compression, conditional, security_headers};
+use middleware::{compression, conditional, plain_http, security_headers};
 use server::{https, listener, workers};
 
 pub use handlers::secret::status as secret_status;
@@ -77,11 +81,7 @@ pub struct ApiContext {
 /// Serves the API and the dashboard until the manager stops.
 pub async fn serve(api: Arc<ApiContext>, listener: TcpListener) -> anyhow::Result<()> {
     let stop = api.stop.clone();
-    let certificates = if api.settings.https.is_enabled() {
-        Some(https::load_tls_config(&api)?)
-    } else {
-        None
-    };
+    let certificates = https::load_tls_config(&api)?;
     let service = router(api.clone());
     let limiter = ConnectionLimiter::from_open_file_limit();
     let request_log = auth::request_log::run(api.clone());
@@ -91,13 +91,8 @@ pub async fn serve(api: Arc<ApiContext>, listener: TcpListener) -> anyhow::Resul
         async move {
             let dropped = api.shared.counters.readers_dropped.clone();
             let address = incoming.address();
-            let listener = match certificates {
-                None => listener::HttpListener::plain(incoming, limiter, dropped),
-                Some(certificates) => {
-                    let connections = https::spawn_acceptor(&api, incoming, limiter, certificates);
-                    listener::HttpListener::tls(connections, address, dropped)
-                }
-            };
+            let connections = https::spawn_acceptor(&api, incoming, limiter, certificates);
+            let listener = listener::HttpListener::new(connections, address, dropped);
             let service = service.into_make_service_with_connect_info::<listener::PeerInfo>();
             axum::serve(listener, service)
                 .with_graceful_shutdown(api.stop.clone().cancelled_owned())
@@ -116,6 +111,7 @@ fn router(api: Arc<ApiContext>) -> Router {
         .route("/docs/{*page}", get(handbook::serve))
         .fallback(assets::serve)
         .method_not_allowed_fallback(problem::method_not_allowed)
+        .layer(from_fn_with_state(api.clone(), plain_http::restrict))
         .layer(from_fn(conditional::handle_if_none_match))
         .layer(from_fn(security_headers::add))
         .layer(from_fn(compression::compress))

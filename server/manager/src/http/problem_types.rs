@@ -12,7 +12,7 @@ const PROBLEM_TYPES: &[(u16, &str)] = &[
     (401, "bad-identity bad-token unauthenticated"),
     (
         403,
-        "cross-site forbidden no-sign-in-rule outside-scope outside-team policy-enforced",
+        "cross-site forbidden https-required no-sign-in-rule outside-scope outside-team policy-enforced",
     ),
     (
         404,

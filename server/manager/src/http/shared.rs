@@ -11,7 +11,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
 
 use super::auth::{request_log::RequestLog, signed_out::SignedOutSessions};
 use super::handlers::endpoints::CatalogCache;
-use crate::{rate_limit::RateLimiter, sign_in::IssuerCache};
+use crate::{plain_callers::PlainCallerThrottle, rate_limit::RateLimiter, sign_in::IssuerCache};
 
 /// Maximum number of writes that wait for their result at the same time.
 const MAX_PENDING_WRITES: usize = 4_096;
@@ -42,6 +42,7 @@ pub struct SharedHttpState {
     pub issuers: IssuerCache,
     pub catalog: CatalogCache,
     pub request_log: RequestLog,
+    pub plain_callers: PlainCallerThrottle,
     pub rate_limiter: RateLimiter,
     pub signed_out: SignedOutSessions,
     pub counters: RequestCounters,
@@ -103,6 +104,7 @@ impl Default for SharedHttpState {
             scrapes: Arc::default(),
             issuers: IssuerCache::default(),
             catalog: CatalogCache::default(),
+            plain_callers: PlainCallerThrottle::default(),
             request_log: RequestLog::default(),
             rate_limiter: RateLimiter::default(),
             signed_out: SignedOutSessions::default(),

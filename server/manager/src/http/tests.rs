@@ -113,6 +113,7 @@ impl TestManager {
         let address = ([192, 0, 2, 1], 50_000).into();
         let peer = PeerInfo {
             address,
+            is_tls: true,
             slot: None,
         };
         let request = Request::post("/v1/session").extension(ConnectInfo(peer));
@@ -283,7 +284,12 @@ async fn an_expired_a_revoked_and_an_unknown_token_are_told_apart() {
     let api = &manager.api;
     let has_trail = || api.group.inspect(|state| !state.is_forming());
     wait_until("an audit trail", has_trail).await;
-    let text = |id: Uuid| api.trust.ring().in_use().token_text(id);
+    let text = |id: Uuid| {
+        api.trust
+            .ring()
+            .in_use()
+            .token_text(id, krakend_domain::FEATURE_LEVEL)
+    };
     let [expired_id, revoked_id, unknown_id] = [7, 8, 9].map(Uuid::from_u128);
     for (id, expires_ms) in [(expired_id, Some(clock::now_ms() + 1)), (revoked_id, None)] {
         let create = Command::CreateToken(TokenRecord {

@@ -5,7 +5,6 @@ use krakend_proto::{join::NONCE_BYTES, node as wire};
 use tonic::Status;
 
 use super::NodeServiceContext;
-use crate::trust::HttpsCa;
 
 pub(super) const UNKNOWN_SECRET: &str =
     "its join secret is in no `join_secret_file` of this manager";
@@ -26,12 +25,9 @@ pub(super) fn discover(
     }
     let ring = context.trust.ring();
     let keys = ring.in_use();
-    let https_ca = HttpsCa::derive(&keys.secret, &keys.ca);
-    let https_ca = https_ca.map_err(|error| Status::internal(error.to_string()))?;
     let mut response = wire::DiscoverResponse {
         ca_sha256: keys.ca.fingerprint().0.to_vec().into(),
-        // Managers that began with release 0.1.0 still sign HTTPS certificates with the group CA.
-        https_ca_pem: https_ca.certificate_pem() + &keys.ca.certificate_pem(),
+        https_ca_pem: keys.https_ca.certificate_pem(),
         signatures: Vec::new(),
     };
     let inputs = context.provision.inputs();

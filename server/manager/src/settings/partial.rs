@@ -92,7 +92,8 @@ pub struct PartialSettings {
     #[arg(long, value_parser = BoolishValueParser::new())]
     #[serde(deserialize_with = "yes_or_no")]
     pub fleet_token_isolated: Option<bool>,
-    /// HTTPS mode: off, or auto to use a certificate signed by the group's CA [default: off]
+    /// auto serves plain HTTP only to loopback and --trusted-proxies; off serves it to every client, for a network that encrypts by itself
+    /// [default: auto, once the feature level is 15]
     #[arg(long, ignore_case = true)]
     #[serde(deserialize_with = "choice")]
     pub https: Option<HttpsMode>,
@@ -102,7 +103,7 @@ pub struct PartialSettings {
     /// File with the private key of --https-certificate-file, in PEM
     #[arg(long, value_name = "FILE")]
     pub https_key_file: Option<PathBuf>,
-    /// Addresses or networks (10.0.0.0/8) of proxies in front of the dashboard and API, separated by commas; their X-Forwarded-For
+    /// Addresses or networks (10.0.0.0/8) of proxies in front of the dashboard and API, separated by commas; they may use plain HTTP, and their X-Forwarded-For
     /// header determines the client address for the audit trail and for limiting token guessing [default: none]
     #[arg(long, value_name = "ADDRESS")]
     #[serde(deserialize_with = "texts")]

@@ -149,15 +149,6 @@ impl GroupCa {
         })
     }
 
-    /// Signs a certificate for the given public key.
-    pub(super) fn certify(
-        &self,
-        params: &CertificateParams,
-        key: &impl PublicKeyData,
-    ) -> Result<Certificate, rcgen::Error> {
-        params.signed_by(key, &self.issuer)
-    }
-
     /// Cross-signs the other CA with this one. The certificate expires with the leaf that needs it.
     fn cross_sign(&self, other: &Self, not_after_ms: u64) -> Result<Certificate, rcgen::Error> {
         let mut params = ca_params();

@@ -1,5 +1,6 @@
 //! Issues the certificates of the dashboard and the HTTP API, which browsers and third-party clients verify.
 
+use krakend_connect::CaPin;
 use krakend_domain::Digest;
 use rcgen::{
     Certificate, CertificateParams, DnType, ExtendedKeyUsagePurpose, Issuer, KeyPair, SerialNumber,
@@ -8,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::{
     GroupSecret,
-    group_ca::{CaKey, GroupCa, LeafCertificate, ca_params, set_validity},
+    group_ca::{CaKey, LeafCertificate, ca_params, set_validity},
 };
 
 /// Apple's clients reject certificates that are valid for more than 825 days. The validity extends this far before and after the
@@ -21,18 +22,12 @@ const HALF_VALIDITY_MS: u64 = 400 * 86_400_000;
 pub struct HttpsCa {
     issuer: Issuer<'static, CaKey>,
     certificate: Certificate,
-    /// This CA's certificate, cross-signed by the group CA.
-    cross_signed: Certificate,
-}
-
-/// The certificate that a manager presents for HTTPS, and the CA certificates that its clients should trust.
-pub struct HttpsCertificate {
-    pub leaf: LeafCertificate,
-    pub ca_pem: String,
+    params: CertificateParams,
+    pin: CaPin,
 }
 
 impl HttpsCa {
-    pub fn derive(secret: &GroupSecret, group_ca: &GroupCa) -> Result<Self, rcgen::Error> {
+    pub fn derive(secret: &GroupSecret) -> Result<Self, rcgen::Error> {
         let key = CaKey::derive(secret, "https-ca-key")?;
         let digest: [u8; 32] = Sha256::digest(key.public()).into();
         let mut params = ca_params();
@@ -46,13 +41,25 @@ impl HttpsCa {
         serial[1..].copy_from_slice(&digest[..15]);
         params.serial_number = Some(SerialNumber::from_slice(&serial));
         let certificate = params.self_signed(&key)?;
-        params.use_authority_key_identifier_extension = true;
-        let cross_signed = group_ca.certify(&params, &key)?;
+        let pin = CaPin::of_certificate(certificate.der());
         Ok(Self {
-            issuer: Issuer::new(params, key),
+            issuer: Issuer::new(params.clone(), key),
+            pin: pin.ok_or(rcgen::Error::CouldNotParseCertificate)?,
             certificate,
-            cross_signed,
+            params,
         })
+    }
+
+    pub fn pin(&self) -> CaPin {
+        self.pin
+    }
+
+    /// Returns this CA's certificate, and that of `successor` signed by this CA.
+    pub fn vouch_for(&self, successor: &Self) -> Result<String, rcgen::Error> {
+        let mut params = successor.params.clone();
+        params.use_authority_key_identifier_extension = true;
+        let signed = params.signed_by(successor.issuer.key(), &self.issuer)?;
+        Ok(self.certificate.pem() + &signed.pem())
     }
 
     pub fn certificate_pem(&self) -> String {
@@ -60,18 +67,12 @@ impl HttpsCa {
     }
 
     /// Issues a new key and certificate for these host names and addresses. The certificate carries no cluster role.
-    ///
-    /// `trusted` is the CA file that this manager has distributed so far. If it contains the group CA, some clients may trust
-    /// only that, so the group CA signs the leaf directly: its path length constraint forbids an intermediate CA, and OpenSSL and
-    /// Go enforce that.
     pub fn issue(
         &self,
-        group_ca: &GroupCa,
         names: &[String],
         now_ms: u64,
         not_after_ms: u64,
-        trusted: &str,
-    ) -> Result<HttpsCertificate, rcgen::Error> {
+    ) -> Result<LeafCertificate, rcgen::Error> {
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let mut params = CertificateParams::new(names)?;
         params
@@ -81,91 +82,112 @@ impl HttpsCa {
         params.use_authority_key_identifier_extension = true;
         let end_ms = not_after_ms.min(now_ms.saturating_add(HALF_VALIDITY_MS));
         set_validity(&mut params, now_ms.saturating_sub(HALF_VALIDITY_MS), end_ms);
-        let (own_pem, group_pem) = (self.certificate.pem(), group_ca.certificate_pem());
-        let (signed, issuer_pem, ca_pem) = if trusted.contains(&group_pem) {
-            (
-                group_ca.certify(&params, &key)?,
-                group_pem.clone(),
-                group_pem + &own_pem,
-            )
-        } else {
-            (
-                params.signed_by(&key, &self.issuer)?,
-                self.cross_signed.pem(),
-                own_pem,
-            )
-        };
-        Ok(HttpsCertificate {
-            leaf: LeafCertificate {
-                chain_pem: signed.pem() + &issuer_pem,
-                key_pem: key.serialize_pem().into(),
-            },
-            ca_pem,
+        Ok(LeafCertificate {
+            // A client with a pin finds the CA's key in the chain.
+            chain_pem: params.signed_by(&key, &self.issuer)?.pem() + &self.certificate.pem(),
+            key_pem: key.serialize_pem().into(),
         })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use rustls::pki_types::{CertificateDer, pem::PemObject};
+    use krakend_connect::PinnedVerifier;
+    use rustls::client::danger::ServerCertVerifier;
+    use rustls::pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject};
     use x509_parser::prelude::{FromDer, ParsedExtension, X509Certificate};
 
     use super::*;
 
     const NOW_MS: u64 = 1_800_000_000_000;
 
-    fn issued(digit: &str, trusted: &str) -> (GroupCa, HttpsCertificate) {
-        let secret = GroupSecret::parse(&digit.repeat(64), "the test").expect("a secret");
-        let group_ca = GroupCa::derive(&secret).expect("an authority");
-        let web = HttpsCa::derive(&secret, &group_ca).expect("an authority");
-        let names = ["localhost".to_owned()];
-        let web = web.issue(&group_ca, &names, NOW_MS, u64::MAX, trusted);
-        (group_ca, web.expect("issued"))
+    fn authority(number: usize) -> HttpsCa {
+        let secret = GroupSecret::parse(&format!("{number:064x}"), "the test").expect("a secret");
+        HttpsCa::derive(&secret).expect("an authority")
     }
 
-    fn first_certificate(pem: &str) -> CertificateDer<'static> {
-        CertificateDer::from_pem_slice(pem.as_bytes()).expect("a certificate")
+    fn chain_pem(ca: &HttpsCa) -> String {
+        let issued = ca.issue(&["localhost".to_owned()], NOW_MS, u64::MAX);
+        issued.expect("issued").chain_pem
+    }
+
+    fn parse(der: &[u8]) -> X509Certificate<'_> {
+        X509Certificate::from_der(der).expect("read").1
+    }
+
+    /// Whether a client whose token `issuer` made, and which trusts nothing else, accepts the chain.
+    fn is_trusted_by_token_of(issuer: &HttpsCa, chain_pem: &str) -> bool {
+        let pin = CaPin::in_token(&issuer.pin().append_to("kcm_0123")).expect("a pin");
+        let chain: Result<Vec<_>, _> =
+            CertificateDer::pem_slice_iter(chain_pem.as_bytes()).collect();
+        let chain = chain.expect("certificates");
+        let name = ServerName::try_from("any.example.org").expect("a name");
+        let now = UnixTime::since_unix_epoch(std::time::Duration::from_millis(NOW_MS));
+        PinnedVerifier::new(pin, Some(Vec::new()))
+            .verify_server_cert(&chain[0], &chain[1..], &name, &[], now)
+            .is_ok()
     }
 
     #[test]
     fn a_certificate_has_what_strict_clients_ask_for() {
-        for trusted in ["", &issued("a", "").0.certificate_pem()] {
-            let (_, web) = issued("a", trusted);
-            let der = first_certificate(&web.leaf.chain_pem);
-            let (_, leaf) = X509Certificate::from_der(&der).expect("read");
-            let days = (leaf.validity().not_after - leaf.validity().not_before).expect("a time");
-            assert!(days.whole_days() <= 825, "{days}");
-            let names_its_issuer = leaf.extensions().iter().any(|it| {
-                matches!(it.parsed_extension(), ParsedExtension::AuthorityKeyIdentifier(id) if id.key_identifier.is_some())
-            });
-            assert!(names_its_issuer);
-            let ca = first_certificate(&web.ca_pem);
-            let (_, ca) = X509Certificate::from_der(&ca).expect("read");
-            assert_eq!(leaf.issuer(), ca.subject());
-        }
+        let ca = authority(1);
+        let der = CertificateDer::from_pem_slice(chain_pem(&ca).as_bytes()).expect("a certificate");
+        let leaf = parse(&der);
+        let days = (leaf.validity().not_after - leaf.validity().not_before).expect("a time");
+        assert!(days.whole_days() <= 825, "{days}");
+        let names_its_issuer = leaf.extensions().iter().any(|it| {
+            matches!(it.parsed_extension(), ParsedExtension::AuthorityKeyIdentifier(id) if id.key_identifier.is_some())
+        });
+        assert!(names_its_issuer);
+        assert_eq!(leaf.issuer(), parse(ca.certificate.der()).subject());
     }
 
     #[test]
     fn the_cas_of_two_secrets_have_distinct_subjects_and_serials() {
-        let [one, other] = ["a", "b"].map(|digit| first_certificate(&issued(digit, "").1.ca_pem));
-        let (_, one) = X509Certificate::from_der(&one).expect("read");
-        let (_, other) = X509Certificate::from_der(&other).expect("read");
+        let authorities = [1, 2].map(authority);
+        let [one, other] = [0, 1].map(|index| parse(authorities[index].certificate.der()));
         assert_ne!(one.subject(), other.subject());
         assert_ne!(one.serial, other.serial);
     }
 
     #[test]
-    fn clients_that_trust_the_group_ca_get_a_certificate_signed_by_it() {
-        let (group_ca, before) = issued("a", "");
-        assert!(!before.ca_pem.contains(&group_ca.certificate_pem()));
-        let (_, web) = issued("a", &group_ca.certificate_pem());
-        assert!(web.ca_pem.starts_with(&group_ca.certificate_pem()));
-        assert!(
-            web.ca_pem.ends_with(&before.ca_pem),
-            "and the new one, for later"
+    fn a_token_trusts_its_ca_and_every_successor_but_no_predecessor() {
+        let authorities = Vec::from_iter((0..10).map(authority));
+        let vouch = |pair: &[HttpsCa]| pair[0].vouch_for(&pair[1]).expect("signed");
+        let successions: String = authorities.windows(2).map(vouch).collect();
+        let newest = chain_pem(&authorities[9]);
+        assert!(is_trusted_by_token_of(&authorities[9], &newest));
+        assert!(!is_trusted_by_token_of(&authorities[0], &newest));
+        for issuer in &authorities {
+            assert!(is_trusted_by_token_of(
+                issuer,
+                &(newest.clone() + &successions)
+            ));
+        }
+        let of_leaked_secret = chain_pem(&authorities[3]) + &successions;
+        assert!(!is_trusted_by_token_of(&authorities[4], &of_leaked_secret));
+    }
+
+    #[test]
+    fn a_stranger_gains_nothing_by_presenting_the_pinned_ca() {
+        let [own, stranger] = [1, 2].map(authority);
+        let vouched = stranger.vouch_for(&own).expect("signed");
+        let chain = own.certificate_pem() + &vouched + &stranger.certificate_pem();
+        assert!(!is_trusted_by_token_of(
+            &own,
+            &(chain_pem(&stranger) + &chain)
+        ));
+        // A succession that names the pinned CA as its issuer, but has the stranger's signature.
+        let key = CaKey::derive(
+            &GroupSecret::from_bytes(&[9; 32]).expect("a secret"),
+            "forged",
         );
-        // After a secret rotation, the previously distributed group CA is no longer included.
-        let (_, rotated) = issued("b", &web.ca_pem);
-        assert!(!rotated.ca_pem.contains(&group_ca.certificate_pem()));
+        let forger = Issuer::new(own.params.clone(), key.expect("a key"));
+        let forged = stranger.params.signed_by(stranger.issuer.key(), &forger);
+        let chain = own.certificate_pem() + &forged.expect("signed").pem();
+        assert!(!is_trusted_by_token_of(
+            &own,
+            &(chain_pem(&stranger) + &chain)
+        ));
     }
 }

@@ -29,8 +29,8 @@ impl InvalidTokenReason {
         }
         let is_presented = |id: TokenId| {
             let derives = |keys: &DerivedSecretKeys| {
-                let texts = [keys.token_text(id), keys.first_token_text(id)];
-                texts.iter().any(|text| digest(text.as_bytes()) == *sha256)
+                let mut texts = keys.possible_token_texts(id);
+                texts.any(|text| digest(text.as_bytes()) == *sha256)
             };
             ring.all().any(derives)
         };

@@ -2,17 +2,20 @@
 
 use std::sync::Arc;
 
-use krakend_domain::{ActiveSecretRecord, SecretId};
+use krakend_domain::{
+    ActiveSecretRecord, CaSuccession, ClusterState, SAFE_DEFAULTS_LEVEL, SecretId,
+};
 use uuid::Uuid;
 use zeroize::Zeroizing;
 
-use super::{GroupCa, GroupSecret, JoinToken, LeaseSigner};
+use super::{GroupCa, GroupSecret, HttpsCa, JoinToken, LeaseSigner};
 
 /// One group secret with the keys derived from it.
 pub struct DerivedSecretKeys {
     pub id: SecretId,
     pub secret: GroupSecret,
     pub ca: GroupCa,
+    pub https_ca: HttpsCa,
     pub lease_signer: LeaseSigner,
 }
 
@@ -21,6 +24,7 @@ impl DerivedSecretKeys {
         Ok(Self {
             id: secret.id(),
             ca: GroupCa::derive(&secret)?,
+            https_ca: HttpsCa::derive(&secret)?,
             lease_signer: LeaseSigner::derive(&secret),
             secret,
         })
@@ -37,9 +41,26 @@ impl DerivedSecretKeys {
 
     /// Derives an API token's text from the secret and the id. A retried request thus gets the same token from any manager, and
     /// the text is never stored. Anyone with the secret controls the group anyway.
-    pub fn token_text(&self, id: Uuid) -> String {
-        let bytes = self.secret.derive("api-token", id.as_bytes());
-        format!("kcm_{}", krakend_domain::Digest(*bytes))
+    pub fn token_text(&self, id: Uuid, feature_level: u32) -> String {
+        self.format_token(
+            &self.secret.derive("api-token", id.as_bytes()),
+            feature_level,
+        )
+    }
+
+    /// A token pins the HTTPS CA from the level at which the group stores that CA's successors.
+    pub fn format_token(&self, bytes: &[u8; 32], feature_level: u32) -> String {
+        let text = format!("kcm_{}", krakend_domain::Digest(*bytes));
+        if feature_level < SAFE_DEFAULTS_LEVEL {
+            return text;
+        }
+        self.https_ca.pin().append_to(&text)
+    }
+
+    /// Every text that a stored token with this id can have, if it derives from this secret.
+    pub fn possible_token_texts(&self, id: Uuid) -> impl Iterator<Item = String> {
+        let levels = [SAFE_DEFAULTS_LEVEL, SAFE_DEFAULTS_LEVEL - 1].into_iter();
+        levels.flat_map(move |level| [self.token_text(id, level), self.first_token_text(id, level)])
     }
 
     /// Derives an API key like [`Self::token_text`]. The state has the nonce only as long as it remembers the request. With 192 bits
@@ -51,9 +72,11 @@ impl DerivedSecretKeys {
 
     /// The text of the first admin token. It derives from secret and group, so that every manager of the group can
     /// write it into its data directory without sending it anywhere.
-    pub fn first_token_text(&self, group_id: Uuid) -> String {
-        let bytes = self.secret.derive("admin-token", group_id.as_bytes());
-        format!("kcm_{}", krakend_domain::Digest(*bytes))
+    pub fn first_token_text(&self, group_id: Uuid, feature_level: u32) -> String {
+        self.format_token(
+            &self.secret.derive("admin-token", group_id.as_bytes()),
+            feature_level,
+        )
     }
 
     pub fn join_token(&self, id: Uuid) -> JoinToken {
@@ -129,6 +152,24 @@ impl SecretRing {
         let others = self.entries.iter().enumerate();
         let others = others.filter(|(index, _)| *index != self.certifier);
         others.map(|(_, it)| it.as_ref())
+    }
+
+    /// The successions from the other secrets' HTTPS CAs to the certifier's that `state` lacks.
+    pub fn missing_ca_successions(
+        &self,
+        state: &ClusterState,
+    ) -> Result<Vec<CaSuccession>, rcgen::Error> {
+        let successor = self.certifier();
+        self.cross_signers()
+            .filter(|keys| !state.has_ca_succession(keys.id, successor.id))
+            .map(|keys| {
+                Ok(CaSuccession {
+                    from: keys.id,
+                    to: successor.id,
+                    certificates_pem: keys.https_ca.vouch_for(&successor.https_ca)?,
+                })
+            })
+            .collect()
     }
 
     /// The secret currently used for signing, sealing and issuing certificates.

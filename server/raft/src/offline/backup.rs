@@ -139,6 +139,7 @@ fn kind_label(key: &RecordKey) -> &'static str {
         | RecordKey::Backup
         | RecordKey::Clock
         | RecordKey::Secret
+        | RecordKey::CaSuccessions
         | RecordKey::Keyring
         | RecordKey::LicenseNotes
         | RecordKey::NodeNote(_)

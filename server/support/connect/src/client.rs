@@ -12,6 +12,7 @@ use http_body_util::Full;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::{Client, ResponseFuture};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
@@ -21,8 +22,8 @@ use tower::Service;
 
 use crate::dial::{Connecting, open_tunnel};
 use crate::{
-    BoxError, Dialer, ForwardProxies, ForwardProxy, OutboundStream, ServerVerifier, open,
-    system_certificates, tls_handshake,
+    BoxError, CaPin, Dialer, ForwardProxies, ForwardProxy, OutboundStream, PinnedVerifier,
+    ServerVerifier, open, system_certificates, tls_handshake,
 };
 
 /// Sends requests over pooled connections. Clones share the pool.
@@ -36,19 +37,29 @@ impl HttpClient {
     /// Creates a client. `ca_file` replaces the system's trusted certificates; `ca_setting` is the
     /// name of the setting that configures this file, for error messages.
     pub fn new(ca_file: Option<&Path>, ca_setting: &'static str) -> anyhow::Result<Self> {
-        let Some(path) = ca_file else {
-            return Self::with_ca_pem(None, ca_setting);
-        };
-        let pem = krakend_settings::read(path)
-            .with_context(|| format!("reading the authorities in {}", path.display()))?;
-        Self::with_ca_pem(Some(&pem), ca_setting)
-            .with_context(|| format!("{} holds no usable certificate", path.display()))
+        let config = read_certificates(ca_file)?.map(trusting).transpose()?;
+        Ok(Self::from_connector(ClientConnector::new(
+            config, ca_setting,
+        )))
+    }
+
+    /// Like [`Self::new`], but also trusts the CA that a token pins.
+    pub fn with_pin(
+        pin: CaPin,
+        ca_file: Option<&Path>,
+        ca_setting: &'static str,
+    ) -> anyhow::Result<Self> {
+        let config = tls_config(PinnedVerifier::new(pin, read_certificates(ca_file)?))?;
+        Ok(Self::from_connector(ClientConnector::new(
+            Some(config),
+            ca_setting,
+        )))
     }
 
     /// Like [`Self::new`], but takes the certificates as PEM instead of a file name.
     pub fn with_ca_pem(pem: Option<&[u8]>, ca_setting: &'static str) -> anyhow::Result<Self> {
         let config = match pem {
-            Some(pem) => Some(tls_config(parse_certificates(pem)?)?),
+            Some(pem) => Some(trusting(parse_certificates(pem)?)?),
             None => None,
         };
         Ok(Self::from_connector(ClientConnector::new(
@@ -83,6 +94,15 @@ impl HttpClient {
     }
 }
 
+fn read_certificates(file: Option<&Path>) -> anyhow::Result<Option<Vec<CertificateDer<'static>>>> {
+    let Some(path) = file else { return Ok(None) };
+    let pem = krakend_settings::read(path)
+        .with_context(|| format!("reading the authorities in {}", path.display()))?;
+    let certificates = parse_certificates(&pem)
+        .with_context(|| format!("{} holds no usable certificate", path.display()))?;
+    Ok(Some(certificates))
+}
+
 fn parse_certificates(pem: &[u8]) -> anyhow::Result<Vec<CertificateDer<'static>>> {
     let certificates = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>()?;
     for certificate in &certificates {
@@ -91,10 +111,17 @@ fn parse_certificates(pem: &[u8]) -> anyhow::Result<Vec<CertificateDer<'static>>
     Ok(certificates)
 }
 
-fn tls_config(trusted: Vec<CertificateDer<'static>>) -> Result<Arc<ClientConfig>, rustls::Error> {
-    let provider = Arc::new(crate::crypto_provider());
-    let verifier = ServerVerifier::new(trusted, provider.clone());
-    let config = ClientConfig::builder_with_provider(provider)
+fn trusting(trusted: Vec<CertificateDer<'static>>) -> Result<Arc<ClientConfig>, rustls::Error> {
+    tls_config(ServerVerifier::new(
+        trusted,
+        Arc::new(crate::crypto_provider()),
+    ))
+}
+
+fn tls_config(
+    verifier: impl ServerCertVerifier + 'static,
+) -> Result<Arc<ClientConfig>, rustls::Error> {
+    let config = ClientConfig::builder_with_provider(Arc::new(crate::crypto_provider()))
         .with_safe_default_protocol_versions()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
@@ -165,7 +192,7 @@ impl Dialer for ClientConnector {
     ) -> Result<OutboundStream, BoxError> {
         let load = || async {
             let trusted = tokio::task::spawn_blocking(system_certificates).await?;
-            Ok::<_, BoxError>(tls_config(trusted)?)
+            Ok::<_, BoxError>(trusting(trusted)?)
         };
         let config = self.tls.get_or_try_init(load).await?.clone();
         tls_handshake(config, stream, uri).await.map_err(|error| {

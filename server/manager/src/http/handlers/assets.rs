@@ -12,7 +12,9 @@ use include_dir::{Dir, include_dir};
 
 use crate::http::{
     ApiContext,
-    middleware::{compression::accepts_gzip, security_headers::CONTENT_SECURITY_POLICY},
+    middleware::{
+        compression::accepts_gzip, plain_http::is_https, security_headers::CONTENT_SECURITY_POLICY,
+    },
     problem::ApiError,
 };
 
@@ -38,7 +40,7 @@ pub async fn serve(State(api): State<Arc<ApiContext>>, uri: Uri, headers: Header
     let nonce = format!("{:032x}", rand::random::<u128>());
     let page = String::from_utf8_lossy(page.contents()).replace(NONCE_PLACEHOLDER, &nonce);
     let mut response = file_response("index.html", page.into());
-    if let Some(policy) = dashboard_csp(&api, &nonce) {
+    if let Some(policy) = dashboard_csp(&api, &headers, &nonce) {
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_SECURITY_POLICY, policy);
     }
@@ -55,12 +57,8 @@ fn is_file(path: &str) -> bool {
 
 /// The Content Security Policy of the dashboard's page. It allows connections to the other managers, so that the page can probe
 /// them and fail over when its own manager is down. The nonce allows the style element that the text editor creates.
-fn dashboard_csp(api: &ApiContext, nonce: &str) -> Option<HeaderValue> {
-    let scheme = if api.settings.https.is_enabled() {
-        "https"
-    } else {
-        "http"
-    };
+fn dashboard_csp(api: &ApiContext, headers: &HeaderMap, nonce: &str) -> Option<HeaderValue> {
+    let scheme = if is_https(headers) { "https" } else { "http" };
     let members = api.group.status().members.into_iter();
     let sources = members.filter_map(|member| csp_source(scheme, &member.node.http_address));
     let sources: BTreeSet<_> = sources.collect();

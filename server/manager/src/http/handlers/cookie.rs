@@ -31,7 +31,7 @@ use crate::{
             signed_out::{self, BrowserSessionId},
             ticket,
         },
-        middleware::deadline,
+        middleware::{deadline, plain_http::is_https},
         problem::ApiError,
         read, to_api, write,
     },
@@ -119,7 +119,7 @@ pub async fn begin(
         }
     };
     audit_login(&api, &caller, &headers).await;
-    let cookie = SessionCookie { sha256, expires_s }.to_header(&api, is_https(&api, &headers));
+    let cookie = SessionCookie { sha256, expires_s }.to_header(&api, is_https(&headers));
     Ok((
         [(header::SET_COOKIE, cookie)],
         Json(to_api::session(&caller)),
@@ -153,11 +153,7 @@ pub async fn end(
             return error.into_response();
         }
     }
-    let secure = if is_https(&api, &headers) {
-        "; Secure"
-    } else {
-        ""
-    };
+    let secure = if is_https(&headers) { "; Secure" } else { "" };
     let cookie = format!("{COOKIE_NAME}=; HttpOnly; SameSite=Strict; Path=/; Max-Age=0{secure}");
     (StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookie)]).into_response()
 }
@@ -219,13 +215,6 @@ async fn audit_login(api: &ApiContext, caller: &ApiCaller, headers: &HeaderMap) 
     if !matches!(recorded.await, Ok(Ok(()))) {
         tracing::warn!("the login with {} is not in the audit trail", caller.name);
     }
-}
-
-/// Whether the browser uses HTTPS, either directly or through a proxy that sets `X-Forwarded-Proto`.
-pub fn is_https(api: &ApiContext, headers: &HeaderMap) -> bool {
-    let proxied = headers.get("x-forwarded-proto");
-    api.settings.https.is_enabled()
-        || proxied.is_some_and(|scheme| scheme.as_bytes().eq_ignore_ascii_case(b"https"))
 }
 
 /// The verified contents of a browser's session cookie. Any manager of the group can verify it.

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 use axum::{
-    extract::{Query, State},
+    extract::{ConnectInfo, Query, State},
     response::Response,
 };
 use krakend_domain::{ClusterState, NodeRecord, NodeState, WatchTopic};
@@ -13,10 +13,14 @@ use utoipa::{IntoParams, ToSchema, openapi::Object};
 use crate::http::{
     ApiContext,
     auth::caller::ApiCaller,
+    is_loopback,
+    middleware::plain_http,
     openapi::common,
     problem::ApiError,
     read::{ReadOptions, json_response, read_state},
+    server::listener::PeerInfo,
 };
+use crate::settings::PlainHttpPolicy;
 
 /// Query parameters for service discovery.
 #[derive(Debug, Deserialize, IntoParams)]
@@ -55,6 +59,7 @@ struct PrometheusTarget {
 pub async fn prometheus(
     State(api): State<Arc<ApiContext>>,
     caller: ApiCaller,
+    peer: Option<axum::Extension<ConnectInfo<PeerInfo>>>,
     Query(query): Query<ServiceDiscoveryQuery>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
@@ -72,7 +77,16 @@ pub async fn prometheus(
     let view = read_state(&api, &read, &[WatchTopic::Nodes, WatchTopic::Managers]).await?;
     let mut targets = Vec::new();
     if managers {
-        let scheme = api.settings.https.scheme();
+        let is_tls = peer.is_some_and(|peer| peer.is_tls);
+        let is_plain_served = plain_http::policy(&api) != PlainHttpPolicy::Refuse;
+        // A scraper that has come with plain HTTP may have no CA, so it keeps that wherever it works.
+        let scheme = |address: &str| {
+            if !is_tls && (is_plain_served || is_loopback(address)) {
+                "http"
+            } else {
+                "https"
+            }
+        };
         targets.extend(manager_targets(&view.state, scheme));
     }
     if nodes {
@@ -84,16 +98,15 @@ pub async fn prometheus(
     Ok(json_response(&view, targets))
 }
 
-/// The managers' scrape targets. All are assumed to use this manager's scheme (`http` or `https`), because the others' schemes
-/// are unknown.
+/// The managers' scrape targets. `scheme` gives the URL scheme for an address.
 fn manager_targets(
     state: &ClusterState,
-    scheme: &'static str,
+    scheme: impl Fn(&str) -> &'static str,
 ) -> impl Iterator<Item = PrometheusTarget> {
     state.managers().map(move |manager| PrometheusTarget {
         targets: [manager.http_address.clone()],
         labels: BTreeMap::from([
-            ("__scheme__", scheme.into()),
+            ("__scheme__", scheme(&manager.http_address).into()),
             ("role", "manager".into()),
             ("manager", manager.name.clone()),
             ("id", manager.id.to_string()),

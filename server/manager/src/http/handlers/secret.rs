@@ -195,8 +195,8 @@ fn count_join_tokens(state: &ClusterState, keys: &DerivedSecretKeys) -> usize {
 fn count_api_tokens(state: &ClusterState, keys: &DerivedSecretKeys) -> usize {
     let sha256 = |text: String| Digest(Sha256::digest(text.as_bytes()).into());
     let derived = state.tokens().filter(|token| {
-        token.sha256 == sha256(keys.token_text(token.id))
-            || token.sha256 == sha256(keys.first_token_text(token.id))
+        let mut texts = keys.possible_token_texts(token.id);
+        texts.any(|text| token.sha256 == sha256(text))
     });
     derived.count()
 }

@@ -307,7 +307,8 @@ pub async fn create(
     }
     let id = Uuid::new_v4();
     let ring = api.trust.ring();
-    let text = ring.in_use().token_text(id);
+    let level = api.group.inspect(|state| state.meta().feature_level);
+    let text = ring.in_use().token_text(id, level);
     let mut record = TokenRecord {
         id,
         name: params.name,
@@ -359,7 +360,7 @@ async fn rederive_token_text(
     let view = api.group.linearizable(request_deadline(headers)?).await?;
     let stored_sha256 = view.state.token(id).map(|token| token.sha256);
     let ring = api.trust.ring();
-    let texts = ring.all().map(|keys| keys.token_text(id));
+    let texts = ring.all().flat_map(|keys| keys.possible_token_texts(id));
     texts
         .into_iter()
         .find(|text| Some(token_digest(text)) == stored_sha256)

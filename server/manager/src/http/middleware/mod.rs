@@ -4,4 +4,5 @@ pub mod body_limit;
 pub mod compression;
 pub mod conditional;
 pub mod deadline;
+pub mod plain_http;
 pub mod security_headers;

@@ -1,5 +1,5 @@
 //! HTTPS for the API and the dashboard. It uses either the operator's certificate, which is reloaded when its files change, or
-//! one issued by the group's CA.
+//! one issued by the group's CA. The port also accepts plain HTTP, which `middleware::plain_http` restricts.
 
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -12,7 +12,6 @@ use rustls::{
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
 };
 use tokio::{
-    io::AsyncWriteExt,
     net::TcpStream,
     sync::{Semaphore, mpsc},
 };
@@ -22,9 +21,7 @@ use super::{
     listener::{AcceptedConnection, MaybeTlsStream},
     workers::WorkerListener,
 };
-use crate::{
-    clock, exit::StartupSettingsError, http::ApiContext, settings::HttpsSettings, trust::HttpsCa,
-};
+use crate::{clock, exit::StartupSettingsError, http::ApiContext, settings::HttpsSettings};
 
 /// How often the certificate files and the group's CA are checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
@@ -77,7 +74,7 @@ pub fn load_tls_config(api: &Arc<ApiContext>) -> anyhow::Result<Arc<ReloadableTl
     Ok(tls_config)
 }
 
-/// Spawns this thread's TLS acceptor. The returned channel yields connections whose handshake is complete.
+/// Spawns this thread's TLS acceptor. The returned channel yields connections that are plain, or whose handshake is complete.
 pub fn spawn_acceptor(
     api: &Arc<ApiContext>,
     incoming: WorkerListener,
@@ -108,7 +105,7 @@ fn load_certificate(api: &ApiContext) -> anyhow::Result<CertificatePem> {
                 key_pem: text("https_key_file", key)?.into(),
             })
         }
-        HttpsSettings::Auto | HttpsSettings::Off => issue_certificate(api),
+        HttpsSettings::Unset | HttpsSettings::Auto | HttpsSettings::Off => issue_certificate(api),
     }
 }
 
@@ -125,23 +122,26 @@ fn issue_certificate(api: &ApiContext) -> anyhow::Result<CertificatePem> {
         }
     }
     let ring = api.trust.ring();
-    let (secret, group_ca) = (&ring.in_use().secret, &ring.in_use().ca);
+    let ca = &ring.in_use().https_ca;
+    let leaf = ca.issue(&names, now_ms(api), api.trust.not_after_ms())?;
     let path = settings.data_dir.join(CA_FILE);
-    let trusted = std::fs::read_to_string(&path).unwrap_or_default();
-    let (issued_ms, not_after_ms) = (now_ms(api), api.trust.not_after_ms());
-    let web = HttpsCa::derive(secret, group_ca)?.issue(
-        group_ca,
-        &names,
-        issued_ms,
-        not_after_ms,
-        &trusted,
-    )?;
-    if trusted != web.ca_pem {
-        write_atomic(&path, web.ca_pem.as_bytes())?;
+    if std::fs::read_to_string(&path).unwrap_or_default() != ca.certificate_pem() {
+        write_atomic(&path, ca.certificate_pem().as_bytes())?;
     }
     Ok(CertificatePem {
-        chain_pem: web.leaf.chain_pem,
-        key_pem: web.leaf.key_pem,
+        chain_pem: leaf.chain_pem + &successions_pem(api),
+        key_pem: leaf.key_pem,
+    })
+}
+
+/// The certificates with which tokens of earlier secrets verify the current CA.
+fn successions_pem(api: &ApiContext) -> String {
+    let in_use = api.trust.ring().in_use().id;
+    api.group.inspect(|state| {
+        let successions = state.ca_successions_to(in_use).into_iter();
+        successions
+            .map(|succession| succession.certificates_pem.as_str())
+            .collect()
     })
 }
 
@@ -178,8 +178,11 @@ async fn reload_loop(
     let mut issued_ms = now_ms(&api);
     let mut ca_secret_id = api.trust.ring().in_use().id;
     let mut last_error = String::new();
+    let mut ring_changes = api.trust.subscribe();
     loop {
         tokio::select! {
+            // New tokens pin the CA of a rotated secret at once.
+            Ok(()) = ring_changes.changed() => {}
             () = tokio::time::sleep(RELOAD_INTERVAL) => {}
             () = api.stop.cancelled() => return,
         }
@@ -187,6 +190,7 @@ async fn reload_loop(
         let uses_files = matches!(api.settings.https, HttpsSettings::Files { .. });
         if !uses_files
             && in_use == ca_secret_id
+            && current.chain_pem.ends_with(&successions_pem(&api))
             && now_ms(&api).abs_diff(issued_ms) < REISSUE_INTERVAL_MS
         {
             continue;
@@ -246,9 +250,9 @@ async fn accept_loop(
     }
 }
 
-/// Performs the TLS handshake. A client that sends plain HTTP gets a 400 response that says to use HTTPS.
+/// Performs the TLS handshake, unless the client begins with plain HTTP.
 async fn tls_handshake(
-    mut stream: TcpStream,
+    stream: TcpStream,
     acceptor: TlsAcceptor,
     permits: Arc<Semaphore>,
 ) -> Option<MaybeTlsStream> {
@@ -258,14 +262,7 @@ async fn tls_handshake(
         return None;
     }
     if first[0] != TLS_HANDSHAKE_BYTE {
-        const MESSAGE: &str = "this port speaks HTTPS: use https://\n";
-        let response = format!(
-            "HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{MESSAGE}",
-            MESSAGE.len()
-        );
-        let _ = stream.write_all(response.as_bytes()).await;
-        let _ = stream.shutdown().await;
-        return None;
+        return Some(MaybeTlsStream::Plain(stream));
     }
     let _permit = permits.acquire().await.ok()?;
     let stream = acceptor.accept(stream).await.ok()?;

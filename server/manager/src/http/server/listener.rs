@@ -20,9 +20,7 @@ use axum::{
     serve::{IncomingStream, Listener},
 };
 use hyper::body::{Frame, SizeHint};
-use krakend_system::connection_limit::{
-    ActiveRequestGuard, ConnectionLimiter, ConnectionSlot, LimitedStream,
-};
+use krakend_system::connection_limit::{ActiveRequestGuard, ConnectionSlot, LimitedStream};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::{TcpListener, TcpSocket, TcpStream},
@@ -30,8 +28,6 @@ use tokio::{
     time::Sleep,
 };
 use tokio_rustls::server::TlsStream;
-
-use super::workers::WorkerListener;
 
 /// How long a connection may make no progress in sending a response or receiving a request body.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -68,42 +64,24 @@ fn bind_one(address: SocketAddr) -> io::Result<TcpListener> {
 
 /// A listener whose connections are closed if their writes stall or they stay idle for too long.
 pub struct HttpListener {
-    source: ConnectionSource,
+    /// Connections that are plain, or whose TLS handshake is complete.
+    connections: mpsc::Receiver<AcceptedConnection>,
     address: SocketAddr,
     dropped: Arc<AtomicU64>,
-}
-
-enum ConnectionSource {
-    Plain(WorkerListener, ConnectionLimiter),
-    /// Connections whose TLS handshake is complete.
-    Tls(mpsc::Receiver<AcceptedConnection>),
 }
 
 /// A connection, its peer's address and its slot in the connection limiter.
 pub type AcceptedConnection = (MaybeTlsStream, SocketAddr, Arc<ConnectionSlot>);
 
 impl HttpListener {
-    /// Creates a listener for plain HTTP. `dropped` counts the clients that were disconnected for not reading.
-    pub fn plain(
-        incoming: WorkerListener,
-        limiter: ConnectionLimiter,
-        dropped: Arc<AtomicU64>,
-    ) -> Self {
-        Self {
-            address: incoming.address(),
-            source: ConnectionSource::Plain(incoming, limiter),
-            dropped,
-        }
-    }
-
-    /// Creates a listener for TLS connections to `address`, whose handshakes are done by other tasks.
-    pub fn tls(
+    /// `dropped` counts the clients that were disconnected for not reading.
+    pub fn new(
         connections: mpsc::Receiver<AcceptedConnection>,
         address: SocketAddr,
         dropped: Arc<AtomicU64>,
     ) -> Self {
         Self {
-            source: ConnectionSource::Tls(connections),
+            connections,
             address,
             dropped,
         }
@@ -112,32 +90,31 @@ impl HttpListener {
 
 impl Listener for HttpListener {
     type Io = WriteTimeoutStream<LimitedStream<MaybeTlsStream>>;
-    type Addr = SocketAddr;
+    type Addr = PeerInfo;
 
-    async fn accept(&mut self) -> (Self::Io, SocketAddr) {
-        let (connection, address, slot) = match &mut self.source {
-            ConnectionSource::Plain(incoming, limiter) => {
-                let (stream, address) = incoming.accept().await;
-                // Without `TCP_NODELAY`, small responses wait for an ACK. A failure to set it is no reason to reject the
-                // connection.
-                let _ = stream.set_nodelay(true);
-                (MaybeTlsStream::Plain(stream), address, limiter.admit())
-            }
-            ConnectionSource::Tls(connections) => match connections.recv().await {
-                Some(accepted) => accepted,
-                // The manager is shutting down.
-                None => std::future::pending().await,
-            },
+    async fn accept(&mut self) -> (Self::Io, PeerInfo) {
+        let Some((connection, address, slot)) = self.connections.recv().await else {
+            // The manager is shutting down.
+            return std::future::pending().await;
+        };
+        let peer = PeerInfo {
+            address,
+            is_tls: matches!(connection, MaybeTlsStream::Tls(_)),
+            slot: Some(slot.clone()),
         };
         let limited = LimitedStream::new(connection, slot);
         (
             WriteTimeoutStream::new(limited, STALL_TIMEOUT, self.dropped.clone()),
-            address,
+            peer,
         )
     }
 
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        Ok(self.address)
+    fn local_addr(&self) -> io::Result<PeerInfo> {
+        Ok(PeerInfo {
+            address: self.address,
+            is_tls: false,
+            slot: None,
+        })
     }
 }
 
@@ -145,16 +122,14 @@ impl Listener for HttpListener {
 #[derive(Clone, Debug)]
 pub struct PeerInfo {
     pub address: SocketAddr,
+    pub is_tls: bool,
     /// The connection's slot in the connection limiter.
     pub slot: Option<Arc<ConnectionSlot>>,
 }
 
 impl Connected<IncomingStream<'_, HttpListener>> for PeerInfo {
     fn connect_info(stream: IncomingStream<'_, HttpListener>) -> Self {
-        Self {
-            address: *stream.remote_addr(),
-            slot: Some(stream.io().inner.slot().clone()),
-        }
+        stream.remote_addr().clone()
     }
 }
 

@@ -24,7 +24,7 @@ use crate::{
         ApiContext,
         auth::{authenticate::token_digest, caller::RequestOrigin, guard},
         handlers::cookie,
-        middleware::deadline::request_deadline,
+        middleware::{deadline::request_deadline, plain_http::is_https},
         problem::ApiError,
         read::linearizable,
     },
@@ -263,7 +263,7 @@ async fn open_session(
             .unwrap_or(0)
             / 1_000,
     };
-    let is_secure = cookie::is_https(api, headers) || attempt.dashboard_url.starts_with("https:");
+    let is_secure = is_https(headers) || attempt.dashboard_url.starts_with("https:");
     Ok(session.to_header(api, is_secure))
 }
 
@@ -346,11 +346,7 @@ fn signed_cookie(
 ) -> String {
     let payload = URL_SAFE_NO_PAD.encode(postcard::to_vec(value).unwrap_or_default());
     let value = cookie::sign(&api.trust.ring(), name, &payload);
-    let secure = if cookie::is_https(api, headers) {
-        "; Secure"
-    } else {
-        ""
-    };
+    let secure = if is_https(headers) { "; Secure" } else { "" };
     let max_age = lifetime.as_secs();
     format!("{name}={value}; HttpOnly; SameSite=Lax; Path=/v1/sign-in; Max-Age={max_age}{secure}")
 }

@@ -110,7 +110,11 @@ pub async fn issue_token(
         (key, revision)
     });
     let id = Uuid::new_v4();
-    let text = api.trust.ring().in_use().token_text(id);
+    let text = api
+        .trust
+        .ring()
+        .in_use()
+        .token_text(id, state.meta().feature_level);
     let record = TokenRecord {
         id,
         name: admission.name.clone(),
