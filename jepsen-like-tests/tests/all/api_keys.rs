@@ -89,8 +89,7 @@ pub async fn restore_backup(fleet: &mut TestFleet, backup: &std::path::Path) -> 
         settings.display()
     );
     fleet.run(&restore, 0).await?;
-    fleet.group.restart(0)?;
-    Ok(())
+    fleet.group.restart_restored(0)
 }
 
 /// The fleet's `/users/1` needs a key with the role `gold`, and its `/admin` a token.

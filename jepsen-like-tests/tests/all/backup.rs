@@ -95,6 +95,8 @@ fn path_str(path: &Path) -> Result<&str> {
 async fn durable_state(cluster: &ScenarioCluster) -> Result<Value> {
     let versions = cluster.api.get("/v1/fleets/default/versions").await?;
     let mut tokens = cluster.api.get("/v1/tokens").await?;
+    let listed = tokens["tokens"].as_array_mut().context("tokens")?;
+    listed.retain(|token| token["created_by"] != "snapshot restore");
     // The test itself uses a token.
     for token in tokens["tokens"].as_array_mut().into_iter().flatten() {
         token["last_used_at"].take();
@@ -144,18 +146,6 @@ async fn wait_for_versions(cluster: &ScenarioCluster, index: usize, expected: us
     .await
 }
 
-async fn wait_for_same_admin_token(manager: &ManagerProcess, token: &str) -> Result<()> {
-    until(
-        "the admin's token is in the new directory",
-        TIMEOUT,
-        || async {
-            let found = std::fs::read_to_string(manager.admin_token_path())?;
-            Ok(PollResult::ready_if(found.trim() == token, "another one"))
-        },
-    )
-    .await
-}
-
 async fn assert_has_event(cluster: &ScenarioCluster, kind: &str, expected: &str) -> Result<()> {
     let events = cluster.api.get("/v1/events?history=true&limit=100").await?;
     let found = events["events"].as_array().into_iter().flatten();
@@ -186,14 +176,14 @@ async fn a_restored_backup_is_the_cluster_again_and_nodes_obey_it() -> Result<()
     for manager in &mut cluster.managers {
         manager.kill().await?;
     }
+    let first_admin = cluster.api.token().to_owned();
     restore(&mut cluster, dir.path(), &file, 4, None).await?;
     assert_eq!(durable_state(&cluster).await?, before);
     assert_ne!(group_id(&cluster).await?, old_group);
-    wait_for_same_admin_token(&cluster.managers[0], cluster.api.token()).await?;
     assert_no_records_lost(&cluster, dir.path(), &file).await?;
     assert_has_event(&cluster, "group_restored", &old_group).await?;
     cluster.wait_until_all_serve(2, TIMEOUT).await?;
-    the_restore_awaits_review(&cluster).await?;
+    the_restore_awaits_review(&cluster, &first_admin).await?;
     publish(&mut cluster, 3).await?;
     publish(&mut cluster, 4).await?;
     let status = cluster.api.get("/v1/status").await?;
@@ -202,7 +192,7 @@ async fn a_restored_backup_is_the_cluster_again_and_nodes_obey_it() -> Result<()
     an_old_member_joins_empty(&mut cluster, 1, &old_group).await
 }
 
-async fn the_restore_awaits_review(cluster: &ScenarioCluster) -> Result<()> {
+async fn the_restore_awaits_review(cluster: &ScenarioCluster, first_admin: &str) -> Result<()> {
     let status = cluster.api.get("/v1/status").await?;
     let alarms = status["alarms"].to_string();
     ensure!(
@@ -212,7 +202,17 @@ async fn the_restore_awaits_review(cluster: &ScenarioCluster) -> Result<()> {
         "{alarms}"
     );
     let confirm = HttpRequest::json("POST", "/v1/restore-review/confirm", &json!({}));
+    let by_first_admin = confirm
+        .clone()
+        .header("authorization", format!("Bearer {first_admin}"));
+    let server = cluster.managers[0].http;
+    crate::group::assert_problem(
+        &by_first_admin.send(server, TIMEOUT).await?,
+        401,
+        "suspended",
+    )?;
     cluster.api.write(confirm, TIMEOUT).await?.ok()?;
+    by_first_admin.send(server, TIMEOUT).await?.ok()?;
     let review = cluster.api.get("/v1/restore-review").await?;
     ensure!(review["restored_at"].is_null(), "{review}");
     Ok(())
@@ -288,7 +288,7 @@ async fn assert_no_records_lost(cluster: &ScenarioCluster, dir: &Path, file: &Pa
         let is_complete = match kind.as_str() {
             // These records differ: the restored group has a single manager and has not yet recorded which secret it uses.
             "managers" | "group" => true,
-            "fleets" | "versions" | "tokens" | "join tokens" | "licences" => restored == original,
+            "fleets" | "versions" | "join tokens" | "licences" => restored == original,
             _ => restored["count"].as_u64() >= original["count"].as_u64(),
         };
         ensure!(is_complete, "{kind}: {restored}, and had {original}");
@@ -375,7 +375,6 @@ async fn restore(
     let binary = cluster.options.binary_path("krakend-cluster-manager")?;
     let fresh = replacement_manager(&cluster.managers[0], number, dir, &binary)?;
     let secret = cluster.options.dir.join("group-secret");
-    fresh.configure(&[fresh.peer_address], &secret, 5)?;
     let settings = fresh.settings_path();
     let mut arguments = vec![
         "snapshot",
@@ -385,10 +384,22 @@ async fn restore(
         path_str(&settings)?,
     ];
     arguments.extend(epoch.iter().flat_map(|epoch| ["--epoch", epoch]));
+    let other_secret = fresh.dir.join("other-secret");
+    jepsen_like_tests::managers::write_secret(&other_secret)?;
+    fresh.configure(&[fresh.peer_address], &other_secret, 5)?;
+    assert_fails_with(cluster, &arguments, "--other-secret").await?;
+    fresh.configure(&[fresh.peer_address], &secret, 5)?;
     let output = run_ok(cluster, &arguments).await?;
     let expected = format!("epoch {}", epoch.unwrap_or("2"));
     assert!(output.contains(&expected), "{output}");
     assert_fails_with(cluster, &arguments, "empty directory").await?;
+    let token = std::fs::read_to_string(fresh.admin_token_path())?;
+    let servers = cluster
+        .managers
+        .iter()
+        .map(|manager| manager.http)
+        .collect();
+    cluster.api = jepsen_like_tests::api::ApiClient::new(servers, token.trim().into());
     cluster.managers[0] = fresh;
     start(cluster, 0).await
 }

@@ -128,7 +128,7 @@ async fn a_restore_can_leave_out_statistics_and_names_the_nodes_of_a_later_fleet
         &settings,
     ];
     cli_stdout(&group, &restore)?;
-    group.restart(0)?;
+    group.restart_restored(0)?;
     let status = wait_for(&group, "/v1/status", |status| {
         has_alarm(status, "fleet-missing")
     })

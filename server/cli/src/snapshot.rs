@@ -39,7 +39,7 @@ pub enum RemoteSnapshotCommand {
     },
     /// List the credentials and versions that a restore has brought back (admin only)
     Review {
-        /// Confirm the review, which ends the incident restore-unreviewed
+        /// Confirm the review, which lets the backup's tokens and sign-in rules work again
         #[arg(long)]
         confirm: bool,
     },

@@ -6,6 +6,7 @@ use krakend_domain::{ClusterState, GrantSet, JoinRole, Millis, NodeState, plural
 
 use crate::clock::{group_time_ms, rfc3339};
 
+pub const SUSPENSION_ADVICE: &str = "it is suspended until an admin has reviewed the restore: run `snapshot review --confirm` with the token that the restore wrote, in `admin-token` in that manager's data directory";
 const MAX_NAMES_IN_ALARM: usize = 3;
 /// Each kind of credential, with its name in a sentence.
 const KINDS: [(&str, &str); 5] = [
@@ -47,6 +48,7 @@ fn credentials(state: &ClusterState, restored_ms: Millis) -> Vec<api::RestoredCr
     for token in state.tokens() {
         let created_ms = state.token_details(token.id).created_ms;
         if created_ms.unwrap_or(0) <= restored_ms
+            && state.restore_token().is_none_or(|own| own.id != token.id)
             && token.expires_ms.is_none_or(|expires_ms| now < expires_ms)
         {
             add(
@@ -127,6 +129,9 @@ pub fn alarm(state: &ClusterState) -> Option<ActiveAlarm> {
         "revocations after the restored backup are lost, so it may have revived any of {}",
         revived.join(", ")
     );
+    if state.restore_token().is_some() {
+        description += "; its tokens and sign-in rules are suspended";
+    }
     let reverted = Vec::from_iter(
         state
             .reverted_nodes()

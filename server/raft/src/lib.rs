@@ -39,10 +39,10 @@ pub use krakend_storage::{
 };
 pub use network::{MAX_COMMAND_BYTES, PeerCertVerifier, PeerService, WrongAddress};
 pub use offline::{
-    BackupContents, BackupDirectory, BackupDirectoryError, BackupEncryptionError, BackupMeta,
-    BackupRecipients, BackupSource, DEFAULT_BACKUP_DIR, DataDirReport, NewGroup, OfflineError,
-    RecordKindStats, RestoreOptions, StoredBackup, StoredMember, backup_file_name, decrypt_backup,
-    inspect_data_dir, peek_backup, read_backup, recover, restore, verify_backup,
+    ADMIN_TOKEN_FILE, BackupContents, BackupDirectory, BackupDirectoryError, BackupEncryptionError,
+    BackupMeta, BackupRecipients, BackupSource, DEFAULT_BACKUP_DIR, DataDirReport, NewGroup,
+    OfflineError, RecordKindStats, RestoreOptions, StoredBackup, StoredMember, backup_file_name,
+    decrypt_backup, inspect_data_dir, peek_backup, read_backup, recover, restore, verify_backup,
 };
 pub use store::StatisticsChoice;
 pub use timers::RaftTimers;

@@ -326,6 +326,9 @@ fn restore() -> Result<()> {
     sh("kubectl rollout status statefulset/krakend-manager --timeout 5m")?;
     // Argo CD runs the hooks of an upgrade at its first sync too.
     sh("helm upgrade krakend deploy/helm/krakend-cluster --reuse-values --wait")?;
+    run_handbook_command(
+        "kubectl exec krakend-manager-0 -- krakend-cluster-manager snapshot review --confirm --token-file /var/lib/krakend-cluster-manager/data/admin-token",
+    )?;
     ensure!(
         release::newest_version()? == backed_up_version,
         "a version was published over the backup"
@@ -335,9 +338,6 @@ fn restore() -> Result<()> {
         restored == serving,
         "the fleet served {serving}, and now {restored}"
     );
-    run_handbook_command(
-        "kubectl exec krakend-manager-0 -- krakend-cluster-manager snapshot review --confirm",
-    )?;
     // The nodes recorded in the backup never left this group, so they are only removed after the grace period.
     retry(60, || release::wait_until_healthy(3))
 }

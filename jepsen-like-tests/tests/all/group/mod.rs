@@ -313,6 +313,13 @@ impl ManagerGroup {
         self.managers[index].start()
     }
 
+    /// Starts a manager after `snapshot restore`, and uses the admin token that this has written.
+    pub fn restart_restored(&mut self, index: usize) -> Result<()> {
+        let token = std::fs::read_to_string(self.managers[index].admin_token_path())?;
+        self.token = token.trim().into();
+        self.restart(index)
+    }
+
     pub async fn publish(&self, index: usize) -> Result<HttpResponse> {
         let document = r#"{"version": 3, "endpoints": [{"endpoint": "/a", "backend": [
             {"url_pattern": "/b", "host": ["http://127.0.0.1:8000"]}]}]}"#;

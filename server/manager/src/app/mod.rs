@@ -48,6 +48,7 @@ use crate::{
 };
 pub use check_settings::check_files;
 use listeners::ManagerListeners;
+pub use secrets::existing_secrets;
 
 /// Time allowed at shutdown for transferring leadership and flushing pending writes.
 const GROUP_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);

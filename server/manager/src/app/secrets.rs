@@ -60,6 +60,14 @@ fn read_secrets(settings: &ManagerConfig) -> anyhow::Result<Vec<GroupSecret>> {
     GroupSecret::read_all(path).map_err(|error| StartupSettingsError(error.to_string()).into())
 }
 
+/// The secrets that a start would use. `None` if their file does not exist yet.
+pub fn existing_secrets(settings: &ManagerConfig) -> anyhow::Result<Option<Vec<GroupSecret>>> {
+    match secrets_from_env()? {
+        None if krakend_settings::exists(&settings.secret_file) => read_secrets(settings).map(Some),
+        secrets => Ok(secrets),
+    }
+}
+
 /// Checks that startup would find its secrets, without generating any.
 pub fn check_secrets(settings: &ManagerConfig) -> anyhow::Result<()> {
     if secrets_from_env()?.is_none() && !should_generate_secret(settings) {

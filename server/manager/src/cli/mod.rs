@@ -176,12 +176,9 @@ async fn run_async(command: CliCommand, options: &ClientOptions) -> anyhow::Resu
         CliCommand::Snapshot(SnapshotCommand::Inspect { backup }) => {
             snapshot::inspect(&backup, output)
         }
-        CliCommand::Snapshot(SnapshotCommand::Restore {
-            backup,
-            data_dir_args,
-            epoch,
-            statistics,
-        }) => snapshot::restore(&backup, epoch, statistics.choice(), &data_dir_args, output).await,
+        CliCommand::Snapshot(SnapshotCommand::Restore(args)) => {
+            snapshot::restore(&args, output).await
+        }
         CliCommand::Recover(recover) => recover.run(output).await,
         CliCommand::HttpsCa(command) => command.run().await,
         CliCommand::KubernetesSecret(command) => command.run(output).await,

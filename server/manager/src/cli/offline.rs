@@ -1,6 +1,9 @@
 //! Commands that work on a data directory while its manager is stopped.
 
-use std::{io::IsTerminal, path::PathBuf};
+use std::{
+    io::IsTerminal,
+    path::{Path, PathBuf},
+};
 
 use anyhow::{Context, bail};
 use krakend_cli::{OutputFormat, output::print_line, tables::plural};
@@ -108,7 +111,7 @@ impl RecoverArgs {
         let (dir, author) = (&settings.data_dir, user::name());
         let recover = krakend_raft::recover(dir, group_id, &author, clock::now_ms(), statistics);
         let new_group = super::ownership::preserving_owner(dir, recover).await??;
-        print_result("recovered", &new_group, &settings, output)
+        print_result("recovered", &new_group, None, &settings, output)
     }
 }
 
@@ -201,6 +204,7 @@ fn as_json(inspection: &DataDirReport) -> serde_json::Value {
 pub fn print_result(
     action: &str,
     new_group: &NewGroup,
+    admin_token_file: Option<&Path>,
     settings: &ManagerConfig,
     output: OutputFormat,
 ) -> anyhow::Result<()> {
@@ -213,6 +217,7 @@ pub fn print_result(
             "index": new_group.index,
             "manager_id": new_group.manager_id,
             "archive": new_group.archive.as_ref().map(|path| path.display().to_string()),
+            "admin_token_file": admin_token_file.map(|path| path.display().to_string()),
             "changed": true,
         });
         return output.print(&value, |_| String::new());
@@ -231,5 +236,11 @@ pub fn print_result(
         ));
     }
     lines.extend(NEXT_STEPS.map(str::to_owned));
+    if let Some(file) = admin_token_file {
+        lines.push(format!(
+            "  5. Run `snapshot review --confirm`. Until then the backup's tokens and sign-in rules are suspended, so use the new admin token in {}.",
+            file.display()
+        ));
+    }
     print_line(&lines.join("\n")).map(drop)
 }

@@ -13,12 +13,18 @@ use krakend_cli::{
     stdio::StdioTempFile,
     tables::table,
 };
-use krakend_domain::Digest;
-use krakend_raft::{BackupContents, RestoreOptions, StatisticsChoice, decrypt_backup, read_backup};
+use krakend_domain::{ActiveSecretRecord, Digest, RIGHTS_LEVEL};
+use krakend_raft::{
+    ADMIN_TOKEN_FILE, BackupContents, RestoreOptions, StatisticsChoice, decrypt_backup, read_backup,
+};
 use serde_json::json;
 
 use super::{offline, user};
-use crate::clock;
+use crate::{
+    app::existing_secrets,
+    clock,
+    trust::{SecretRing, joined_ids},
+};
 
 #[derive(Subcommand)]
 pub enum SnapshotCommand {
@@ -30,18 +36,24 @@ pub enum SnapshotCommand {
         backup: BackupArgs,
     },
     /// Restore a backup into an empty data directory, as a single-member group; needs no running manager
-    Restore {
-        #[command(flatten)]
-        backup: BackupArgs,
-        #[command(flatten)]
-        data_dir_args: offline::DataDirArgs,
-        /// Epoch of the new group; nodes accept the group only if this is higher than any epoch that they have seen [default: the
-        /// backup's epoch plus one]
-        #[arg(long)]
-        epoch: Option<u64>,
-        #[command(flatten)]
-        statistics: offline::StatisticsArgs,
-    },
+    Restore(RestoreArgs),
+}
+
+#[derive(clap::Args)]
+pub struct RestoreArgs {
+    #[command(flatten)]
+    backup: BackupArgs,
+    #[command(flatten)]
+    data_dir_args: offline::DataDirArgs,
+    /// Epoch of the new group; nodes accept the group only if this is higher than any epoch that they have seen [default: the
+    /// backup's epoch plus one]
+    #[arg(long)]
+    epoch: Option<u64>,
+    /// Restore although the backup was made under another group secret, such as before a rotation
+    #[arg(long)]
+    other_secret: bool,
+    #[command(flatten)]
+    statistics: offline::StatisticsArgs,
 }
 
 #[derive(clap::Args)]
@@ -145,26 +157,56 @@ fn backup_kinds(
 }
 
 /// Restores a backup into an empty data directory.
-pub async fn restore(
-    backup: &BackupArgs,
-    epoch: Option<u64>,
-    statistics: StatisticsChoice,
-    location: &offline::DataDirArgs,
-    output: OutputFormat,
-) -> anyhow::Result<()> {
+pub async fn restore(args: &RestoreArgs, output: OutputFormat) -> anyhow::Result<()> {
+    let location = &args.data_dir_args;
     let settings = location.settings()?;
     let has_variable = std::env::var_os("KRAKEND_CM_DATA_DIR").is_some_and(|it| !it.is_empty());
     if location.data_dir.is_none() && location.settings.is_none() && !has_variable {
         bail!("name the data directory with --data-dir, or the manager's settings with --settings");
     }
-    let contents = read(backup, statistics)?;
+    let contents = read(&args.backup, args.statistics.choice())?;
+    let ring = existing_secrets(&settings)?
+        .map(|secrets| SecretRing::new(secrets, &ActiveSecretRecord::default()))
+        .transpose()?;
+    if let (Some(ring), Some(in_use)) = (&ring, contents.state.secret().in_use)
+        && !ring.contains(in_use)
+        && !args.other_secret
+    {
+        bail!(
+            "the backup was made under the group secret {in_use}, and this manager has {}, so nodes would not trust it: install that secret. If the nodes have followed a rotation since, pass --other-secret",
+            joined_ids(&ring.ids())
+        );
+    }
+    let admin_token = new_admin_token(ring.as_ref(), contents.state.meta().feature_level);
+    let has_admin_token = admin_token.is_some();
     let options = RestoreOptions {
         node: settings.manager_node(),
-        epoch,
+        epoch: args.epoch,
         user: user::name(),
         now_ms: clock::now_ms(),
+        admin_token,
     };
-    let restore = krakend_raft::restore(contents, &backup.file, &settings.data_dir, options);
+    let restore = krakend_raft::restore(contents, &args.backup.file, &settings.data_dir, options);
     let new_group = super::ownership::preserving_owner(&settings.data_dir, restore).await??;
-    offline::print_result("restored", &new_group, &settings, output)
+    let token_file = has_admin_token.then(|| settings.data_dir.join(ADMIN_TOKEN_FILE));
+    offline::print_result(
+        "restored",
+        &new_group,
+        token_file.as_deref(),
+        &settings,
+        output,
+    )
+}
+
+/// The token is random, because whoever was an admin may have the group secret. A state without
+/// reviews gets none, because nothing could end the suspension.
+fn new_admin_token(ring: Option<&SecretRing>, feature_level: u32) -> Option<String> {
+    if feature_level < RIGHTS_LEVEL {
+        return None;
+    }
+    let bytes: [u8; 32] = rand::random();
+    Some(match ring {
+        Some(ring) => ring.in_use().format_token(&bytes, feature_level),
+        None => format!("kcm_{}", Digest(bytes)),
+    })
 }

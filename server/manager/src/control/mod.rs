@@ -393,7 +393,10 @@ fn write_admin_token(
     control: &ControlLoopContext,
     state: &krakend_domain::ClusterState,
 ) -> Result<(), krakend_storage::FileError> {
-    let path = control.settings.data_dir.join("admin-token");
+    let path = control
+        .settings
+        .data_dir
+        .join(krakend_raft::ADMIN_TOKEN_FILE);
     // The token's id is the id of the original group. The current group id differs after a restore or recovery.
     let ring = control.trust.ring();
     let mut first_tokens = state

@@ -9,7 +9,7 @@ const PROBLEM_TYPES: &[(u16, &str)] = &[
          bad-precondition bad-query bad-range bad-request bad-role bad-secret bad-step bad-time bad-timeout \
          bad-top bad-ttl bad-wait index-ahead malformed message-too-long no-such-fleet token-provisioned",
     ),
-    (401, "bad-identity bad-token unauthenticated"),
+    (401, "bad-identity bad-token suspended unauthenticated"),
     (
         403,
         "cross-site forbidden https-required no-sign-in-rule outside-scope outside-team policy-enforced",

@@ -86,7 +86,7 @@ async fn redeem_token(
         |error: krakend_proto::FieldLengthError| Status::invalid_argument(error.to_string());
     let token_id = uuid_from("token_id", &request.token_id).map_err(invalid)?;
     let secret_sha256 = Digest(sha2::Sha256::digest(&request.token_secret).into());
-    require_known_token(context, peer, (token_id, secret_sha256)).await?;
+    require_usable_token(context, peer, (token_id, secret_sha256)).await?;
     let node_id = choose_id(context, &request.wanted_node_id).await?;
     let bad_request =
         |error: rcgen::Error| Status::invalid_argument(format!("the certificate request: {error}"));
@@ -118,7 +118,7 @@ pub async fn enroll_manager(
         ));
     }
     let secret_sha256 = Digest(sha2::Sha256::digest(&request.token_secret).into());
-    require_known_token(context, peer, (token_id, secret_sha256)).await?;
+    require_usable_token(context, peer, (token_id, secret_sha256)).await?;
     let command = Command::EnrollManager {
         token_id,
         secret_sha256,
@@ -139,6 +139,26 @@ pub async fn enroll_manager(
             .map(|member| member.node.raft_address)
             .collect(),
     })
+}
+
+async fn require_usable_token(
+    context: &NodeServiceContext,
+    peer: Option<IpAddr>,
+    token: (TokenId, Digest),
+) -> Result<(), Status> {
+    require_known_token(context, peer, token).await?;
+    let is_suspended = context.group.inspect(|state| {
+        let stored = state.join_token(token.0);
+        stored.is_some_and(|stored| state.is_join_token_suspended(stored))
+    });
+    if is_suspended {
+        // The caller retries after this status, and joins once the review is confirmed.
+        let advice = crate::restore_review::SUSPENSION_ADVICE;
+        return Err(Status::unavailable(format!(
+            "this join token may have come with a backup, so {advice}"
+        )));
+    }
+    Ok(())
 }
 
 /// Rejects a join token that the group does not know. A token missing from the local state may have just been created, so it is

@@ -37,10 +37,12 @@ pub async fn deliver(
         let leadership = *group.leadership().borrow();
         let names: Vec<_> =
             group.inspect(|state| state.destinations().map(|(name, _)| name.clone()).collect());
+        // A drill must neither page the real destinations nor reassure their watchdog.
+        let is_sender = leadership.is_me && !group.inspect(ClusterState::may_be_copy);
         let mut previous = std::mem::take(&mut workers);
         for key in names
             .into_iter()
-            .filter(|_| leadership.is_me)
+            .filter(|_| is_sender)
             .map(|name| (leadership.term, name))
         {
             let running = previous.remove(&key).filter(|it| !it.is_finished());

@@ -25,4 +25,4 @@ pub use inspect::{DataDirReport, StoredMember, inspect_data_dir};
 pub use krakend_storage::{BackupMeta, peek_backup, verify_backup};
 pub use new_group::NewGroup;
 pub use recover::recover;
-pub use restore::{RestoreOptions, restore};
+pub use restore::{ADMIN_TOKEN_FILE, RestoreOptions, restore};

@@ -7,7 +7,8 @@ use std::{
 };
 
 use krakend_domain::{
-    AuditActor, AuditChannel, ClusterState, Command, LogEntry, NewEpoch, NewEpochReason,
+    AuditActor, AuditChannel, ClusterState, Command, Digest, LogEntry, NewEpoch, NewEpochReason,
+    TokenRecord,
 };
 use krakend_storage::{
     DataDirReplacement, LogPosition, LogSettings, LogStore, ManagerIdentity, ReserveFile,
@@ -63,6 +64,8 @@ pub(super) struct NewGroupOptions {
     /// The operating system user who ran the command.
     pub user: String,
     pub now_ms: u64,
+    /// The digest of the admin token that a restore adds.
+    pub admin_token: Option<Digest>,
 }
 
 impl NewGroupOptions {
@@ -92,7 +95,7 @@ pub(super) async fn create_group(
     options: NewGroupOptions,
 ) -> Result<NewGroup, OfflineError> {
     let group_id = Uuid::new_v4();
-    let index = base.position.index + SKIPPED_INDEXES;
+    let mut index = base.position.index + SKIPPED_INDEXES;
     let term = base.voted_term.max(base.position.term) + SKIPPED_TERMS;
     let former_group_id = base.state.meta().group_id.unwrap_or_default();
     let actor = options.actor();
@@ -113,6 +116,14 @@ pub(super) async fn create_group(
         },
     };
     base.state.apply(index, &entry).result?;
+    if let Some(sha256) = options.admin_token {
+        index += 1;
+        let entry = LogEntry {
+            time_ms: options.now_ms,
+            command: Command::CreateToken(TokenRecord::for_restore(group_id, sha256)),
+        };
+        base.state.apply(index, &entry).result?;
+    }
     let mut identity = ManagerIdentity {
         manager_id: options.manager_id,
         group_id: Some(group_id),

@@ -53,6 +53,7 @@ pub async fn recover(
         message,
         user: user.into(),
         now_ms,
+        admin_token: None,
     };
     create_group(data_dir, locked.base, options).await
 }

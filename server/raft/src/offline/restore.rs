@@ -2,8 +2,9 @@
 
 use std::{fs, path::Path};
 
-use krakend_domain::NewEpochReason;
-use krakend_storage::{DataDirLock, LogPosition};
+use krakend_domain::{Digest, NewEpochReason};
+use krakend_storage::{DataDirLock, LogPosition, write_atomic};
+use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 use super::{
@@ -12,10 +13,14 @@ use super::{
 };
 use crate::types::ManagerNode;
 
+/// The file in the data directory that holds an admin token.
+pub const ADMIN_TOKEN_FILE: &str = "admin-token";
+
 /// Entries that a directory may contain and still count as empty: the group secret, which the manager needs anyway, its
 /// backups, and entries left by the file system or an interrupted restore.
 const IGNORED_ENTRIES: &[&str] = &[
     "group-secret",
+    ADMIN_TOKEN_FILE,
     super::DEFAULT_BACKUP_DIR,
     "lock",
     "lost+found",
@@ -34,6 +39,8 @@ pub struct RestoreOptions {
     pub user: String,
     /// The current time, in UTC milliseconds.
     pub now_ms: u64,
+    /// The text of a new admin token, which is written to [`ADMIN_TOKEN_FILE`]. With one, the backup's credentials are suspended.
+    pub admin_token: Option<String>,
 }
 
 /// Sets up a new manager in an empty `data_dir`, as a single-member group with the backup's state.
@@ -46,6 +53,13 @@ pub async fn restore(
     verify_empty(data_dir)?;
     let _lock = DataDirLock::acquire(data_dir)?;
     verify_empty(data_dir)?;
+    // Written first, so that no crash leaves a group that nobody can open.
+    if let Some(token) = &options.admin_token {
+        write_atomic(
+            &data_dir.join(ADMIN_TOKEN_FILE),
+            format!("{token}\n").as_bytes(),
+        )?;
+    }
     let meta = contents.meta;
     let name = file.file_name().unwrap_or_default().to_string_lossy();
     let message = format!(
@@ -68,6 +82,9 @@ pub async fn restore(
         message,
         user: options.user,
         now_ms: options.now_ms,
+        admin_token: options
+            .admin_token
+            .map(|token| Digest(Sha256::digest(token).into())),
     };
     create_group(data_dir, base, group_options).await
 }

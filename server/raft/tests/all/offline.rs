@@ -45,6 +45,7 @@ fn restore_options(manager: &TestManager, epoch: Option<u64>) -> RestoreOptions 
             ..ManagerNode::default()
         },
         epoch,
+        admin_token: None,
         user: "ann".into(),
         now_ms: now_ms(),
     }

@@ -11,6 +11,7 @@ use crate::{
     clock,
     control::REMOVED_MESSAGE,
     http::{ApiContext, handlers::cookie, middleware::deadline, problem::ApiError, read},
+    restore_review::SUSPENSION_ADVICE,
     trust::InvalidTokenReason,
 };
 
@@ -139,6 +140,12 @@ impl ApiCaller {
                     format!("the group has not formed yet, so no token is known{reason}"),
                 ));
             }
+            if found
+                .as_ref()
+                .is_some_and(|(token, _)| state.is_token_suspended(token.id))
+            {
+                return Err(suspended_error("this token"));
+            }
             Ok(found.map(|(token, _)| Self::new(state, token, origin.clone())))
         })
     }
@@ -206,6 +213,12 @@ fn invalid_token_error(reason: InvalidTokenReason) -> ApiError {
     };
     let detail = format!("{reason}; {help}");
     ApiError::new(StatusCode::UNAUTHORIZED, "bad-token", detail)
+}
+
+/// The 401 error for a credential that came with a restored backup.
+pub fn suspended_error(credential: &str) -> ApiError {
+    let detail = format!("{credential} came with a backup, so {SUSPENSION_ADVICE}");
+    ApiError::new(StatusCode::UNAUTHORIZED, "suspended", detail)
 }
 
 /// The 401 error for a browser session that was signed out, on this manager or under another host name.

@@ -417,6 +417,14 @@ pub async fn revoke(Path(id): Path<Uuid>, write: WriteRequest) -> Result<Respons
             "this token comes from `fleet_token_file` and would be created again: remove it there on every manager, which revokes it",
         ));
     }
+    if write
+        .api
+        .group
+        .inspect(|state| state.restore_token().is_some_and(|token| token.id == id))
+    {
+        let detail = "this token reviews the restore, whose other tokens are suspended: run `snapshot review --confirm` first";
+        return Err(ApiError::new(StatusCode::CONFLICT, "rejected", detail));
+    }
     let command = Command::RevokeToken {
         id,
         by: write.author(),

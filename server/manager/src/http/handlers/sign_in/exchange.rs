@@ -22,7 +22,11 @@ use crate::{
     clock,
     http::{
         ApiContext,
-        auth::{authenticate::token_digest, caller::RequestOrigin, guard},
+        auth::{
+            authenticate::{suspended_error, token_digest},
+            caller::RequestOrigin,
+            guard,
+        },
         body::parse_json,
         handlers::tokens::to_api_token,
         middleware::deadline::request_deadline,
@@ -99,6 +103,9 @@ pub async fn issue_token(
     provider_name: &str,
     claims: &Claims,
 ) -> Result<api::Token, ApiError> {
+    if state.restore_token().is_some() {
+        return Err(suspended_error("signing in"));
+    }
     let provider_key = ResourceKey::SignInProvider(provider_name.into());
     let provider = state.sign_in_provider(provider_name);
     let provider = provider.ok_or_else(|| not_found(provider_key.clone()))?;
