@@ -337,3 +337,45 @@ async fn a_node_whose_gossip_port_was_taken_joins_gossip_while_its_session_goes_
     .await?;
     pool.wait_until_joined(TIMEOUT).await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn another_machine_gets_no_plain_http_and_its_client_needs_only_the_token() -> Result<()> {
+    let Some(mut hosts) = NamespaceCluster::new(1)? else {
+        return Ok(());
+    };
+    hosts.start(0, "krakend-cluster-manager", "", "name: manager")?;
+    let server = SocketAddr::from((hosts.lab.address(0), 9897));
+    let token_file = hosts.host_dir(0).join("data/admin-token");
+    let whoami = |flags: &[&str]| {
+        let mut command = Command::new(sibling_bin_dir()?.join("krakendctl"));
+        command
+            .env_clear()
+            .args(["whoami", "--server", &format!("http://{server}")]);
+        anyhow::Ok(
+            command
+                .arg("--token-file")
+                .arg(&token_file)
+                .args(flags)
+                .output()?,
+        )
+    };
+    until(
+        "the client verifies the manager, and plain HTTP is refused",
+        TIMEOUT,
+        || async {
+            let (secure, plain) = (whoami(&[])?, whoami(&["--allow-http"])?);
+            let is_refused = String::from_utf8_lossy(&plain.stderr).contains("use https://");
+            let is_done = secure.status.success() && is_refused;
+            Ok(PollResult::ready_if(
+                is_done,
+                format!("{secure:?} {plain:?}"),
+            ))
+        },
+    )
+    .await?;
+    for (path, status) in [("/", 307), ("/livez", 200)] {
+        let response = HttpRequest::get(path).send(server, REQUEST_TIMEOUT).await?;
+        ensure!(response.status == status, "{path}: {}", response.status);
+    }
+    Ok(())
+}

@@ -200,6 +200,7 @@ async fn the_secret_is_rotated_under_traffic_and_the_removed_one_opens_nothing()
         gone.excerpt()
     );
     an_outsider_is_refused(&cluster, dir.path(), &old).await?;
+    a_token_of_the_old_secret_verifies_every_manager(&cluster).await?;
 
     // The node's certificate, lease and session keep working, also across restarts of the leader and the node.
     let leader = cluster.wait_for_leader(None, TIMEOUT).await?;
@@ -250,6 +251,19 @@ async fn a_stopped_node_needs_the_old_secret_until_it_is_back() -> Result<()> {
     wait_for_next_step(&cluster, "still needed by 1 node").await?;
     cluster.nodes[0].start()?;
     wait_for_next_step(&cluster, "nobody needs").await.map(drop)
+}
+
+async fn a_token_of_the_old_secret_verifies_every_manager(cluster: &ScenarioCluster) -> Result<()> {
+    for manager in &cluster.managers {
+        let mut whoami = tokio::process::Command::new(sibling_bin_dir()?.join("krakendctl"));
+        whoami.args(["whoami", "--server", &format!("https://{}", manager.http)]);
+        whoami
+            .env_clear()
+            .env("KRAKEND_CM_TOKEN", cluster.api.token());
+        let output = whoami.output().await?;
+        ensure!(output.status.success(), "{output:?}");
+    }
+    Ok(())
 }
 
 /// A manager that has only the removed secret cannot join, and logs how to fix that.
