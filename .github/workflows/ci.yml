@@ -26,7 +26,7 @@ jobs:
         run: |
           mkdir released
           touch released/.downloaded
-          for release in 0.2.0:338c0ca 0.3.0:bd32b4d; do
+          for release in 0.2.0:338c0ca 0.3.0:bd32b4d 0.4.0:9411e5ab; do
             version=${release%:*} commit=${release#*:}
             if ! gh release download "v$version" --pattern 'krakend-cluster-manager-*-amd64.tar.xz' --output "$version.tar.xz"; then
               echo "::warning::release $version has no archive, so the upgrade from it is not tested"

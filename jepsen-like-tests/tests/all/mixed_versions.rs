@@ -5,6 +5,7 @@
 mod changes;
 mod clients;
 mod leadership;
+mod node_directory;
 mod nodes;
 mod stored;
 
@@ -33,7 +34,7 @@ fn link_binary(home: &Path, binary: &Path) -> Result<PathBuf> {
 
 /// The feature levels of the releases that `KRAKEND_PREVIOUS_BIN` names, in its order. An empty entry
 /// stands for a release that is missing.
-const RELEASED_LEVELS: [u32; 4] = [10, 11, 12, 13];
+const RELEASED_LEVELS: [u32; 5] = [10, 11, 12, 13, 14];
 /// Only managers of this release can share a group with current ones.
 const PREVIOUS_LEVEL: u32 = RELEASED_LEVELS[RELEASED_LEVELS.len() - 1];
 

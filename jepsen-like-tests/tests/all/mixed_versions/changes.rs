@@ -44,11 +44,7 @@ async fn a_canary_a_queue_and_a_job_s_last_input_survive_the_upgrade_and_the_rai
 
     restart_with_binary(&mut fleet.group, 0, &current).await?;
     fleet.group.leader().await?;
-    assert_contains(&fleet.run("queue", 0).await?, &["queued", "has not ended"]);
-    assert_contains(
-        &fleet.run("config rollback --platform", 1).await?,
-        &["feature-level raise"],
-    );
+    assert_contains(&fleet.run("queue", 0).await?, &["rolling out", "queued"]);
     fleet.run("feature-level raise", 0).await?;
 
     assert_contains(&fleet.run("queue", 0).await?, &["rolling out", "queued"]);

@@ -112,9 +112,9 @@ async fn an_earlier_node_takes_part_in_rollouts_and_is_never_given_a_bundle() ->
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_of_level_13_follows_versions_across_a_failover_and_is_never_taken_for_behind()
+async fn a_node_of_the_previous_release_follows_versions_across_a_failover_and_is_never_taken_for_behind()
 -> Result<()> {
-    let Some(earlier) = released_node(13) else {
+    let Some(earlier) = released_node(super::PREVIOUS_LEVEL) else {
         return Ok(());
     };
     let mut fleet = TestFleet::start(3).await?;
@@ -133,7 +133,7 @@ async fn a_node_of_level_13_follows_versions_across_a_failover_and_is_never_take
         .get(&format!("/v1/nodes/{}", fleet.pool.id(2)))
         .await?;
     ensure!(
-        node["version"] == "0.3.0" && node["applied_version"] == 2,
+        node["version"] == "0.4.0" && node["applied_version"] == 2,
         "{node}"
     );
     ensure!(node["conditions"] == serde_json::json!([]), "{node}");

@@ -1,7 +1,7 @@
 //! Tests that every version opens the data directories of earlier versions without losing data.
 //!
 //! `fixtures/data-7` is in the format of the first release. It has every kind of record that commands can create, in a group that
-//! was recovered once and has removed a manager. `fixtures/data-8` is the same at feature level 11, `data-9` at 12 and `data-10` at 13.
+//! was recovered once and has removed a manager. `fixtures/data-8` is the same at feature level 11, `data-9` at 12, `data-10` at 13 and `data-11` at 14.
 //! `fixtures/forming` was written by the first release's `krakend-cluster-manager`, which exited before raising its group from level 1, and later had a
 //! node reporting for a few seconds. Each format change gets a new directory, and existing ones are never removed or regenerated.
 //! `cargo test -p krakend-raft-tests --test all formats -- --ignored` writes the next one.
@@ -198,7 +198,9 @@ async fn every_data_directory_of_earlier_versions_opens() {
 /// releases.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_log_of_a_release_gives_the_state_that_its_program_has_stored() {
-    for name in ["data-7", "data-8", "data-9", "data-10", "forming"] {
+    for name in [
+        "data-7", "data-8", "data-9", "data-10", "data-11", "forming",
+    ] {
         let mut manager = TestManager::new().await;
         copy_dir(&fixture(name), &manager.data_dir());
         let handle = manager.start().await;

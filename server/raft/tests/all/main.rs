@@ -12,6 +12,7 @@ mod divergence;
 mod fixture_commands;
 mod formats;
 mod forming;
+mod killed_group;
 mod leader_watch;
 mod log_size;
 mod membership;

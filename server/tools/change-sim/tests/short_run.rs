@@ -105,16 +105,23 @@ fn a_failure_is_shrunk_to_a_few_steps() {
     assert!(shrunk.run().violations.contains_key(&Promise::UndoIsExact));
 }
 
-/// The recording is never regenerated.
+/// The recordings are never regenerated.
 #[test]
-fn logs_of_the_released_level_replay_to_their_hashes() {
-    let logs = recording::decode(include_bytes!("../recordings/level-13.zst"));
-    let mut compared = 0;
-    for (seed, log) in logs.iter().enumerate() {
-        match recording::replay(log) {
-            Ok(hashes) => compared += hashes,
-            Err(index) => panic!("seed {seed}: the state differs after entry {index}"),
+fn logs_of_the_released_levels_replay_to_their_hashes() {
+    let recordings: [(u32, &[u8]); _] = [
+        (13, include_bytes!("../recordings/level-13.zst")),
+        (14, include_bytes!("../recordings/level-14.zst")),
+    ];
+    for (level, file) in recordings {
+        let mut compared = 0;
+        for (seed, log) in recording::decode(file).iter().enumerate() {
+            match recording::replay(log) {
+                Ok(hashes) => compared += hashes,
+                Err(index) => {
+                    panic!("level {level}, seed {seed}: the state differs after entry {index}")
+                }
+            }
         }
+        assert!(compared > 5_000, "{compared}");
     }
-    assert!(compared > 5_000, "{compared}");
 }
