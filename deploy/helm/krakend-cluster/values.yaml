@@ -51,6 +51,8 @@ existingSecret:
   join: ""
   # One key for each fleet, named after it: the token with which its Job publishes (at least 32 characters).
   fleetTokens: ""
+  # With serviceMonitor. Keys: token (at least 32 characters) and ca.crt (a manager's https-ca.pem).
+  metrics: ""
   # Key: license. Never generated; three nodes run without one.
   license: ""
   # One key for each ${env:NAME} of `installation`. Never generated.
@@ -296,10 +298,10 @@ networkPolicy:
     - namespaceSelector:
         matchLabels: {kubernetes.io/metadata.name: monitoring}
 
-# For the Prometheus Operator. Also lets the managers' /metrics be read without a token.
+# For the Prometheus Operator.
 serviceMonitor:
   enabled: false
   interval: 30s
   labels: {}
-  # For scraping the managers. Their authority exists only once the group runs, so by default it is not verified.
+  # For scraping the managers. Empty: the group's own CA is trusted.
   tlsConfig: {}

@@ -343,3 +343,22 @@ async fn the_discovery_needs_a_token_and_takes_known_roles_only() -> Result<()> 
     ensure!(targets[0]["labels"]["__scheme__"] == "http", "{targets}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_token_of_the_settings_reads_the_metrics_and_nothing_else() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let file = dir.path().join("token");
+    let token = "s".repeat(32);
+    write_private(&file, &token)?;
+    let settings = format!("metrics_token_file: {}\n", file.display());
+    let group = ManagerGroup::start_with_settings(1, &settings).await?;
+    for (token, path, status) in [
+        (&*token, "/metrics", 200),
+        (&*token, "/v1/nodes", 401),
+        ("another", "/metrics", 401),
+    ] {
+        let response = group.request_as(token, HttpRequest::get(path)).await?;
+        ensure!(response.status == status, "{path}: {}", response.status);
+    }
+    Ok(())
+}

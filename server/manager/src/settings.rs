@@ -121,6 +121,7 @@ pub struct ManagerConfig {
     pub disk_reserve_bytes: Option<u64>,
     pub snapshots: krakend_raft::SnapshotSettings,
     pub metrics_open: bool,
+    pub metrics_token_file: Option<PathBuf>,
     pub log_format: LogFormat,
     pub log_level: String,
     /// Warnings about settings that were given but have no effect.
@@ -278,6 +279,7 @@ impl PartialSettings {
             license_file: self.license_file.filter(|it| !it.as_os_str().is_empty()),
             license_key_file: self.license_key_file,
             timers: self.timers.unwrap_or_default(),
+            metrics_token_file: self.metrics_token_file.clone(),
             metrics_open: self.metrics_open.unwrap_or(false),
             log_format: self.log_format.unwrap_or(LogFormat::Text),
             log_level: diagnostics.value_or_default(level),

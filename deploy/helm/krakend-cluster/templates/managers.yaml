@@ -27,7 +27,7 @@
 {{- end }}
 {{- end }}
 {{- if .Values.serviceMonitor.enabled }}
-{{- $_ := set $settings "metrics_open" true }}
+{{- $_ := set $settings "metrics_token_file" "/run/secrets/krakend/metrics/token" }}
 {{- end }}
 {{- /* Otherwise a manager listens with the cluster's primary family alone. */}}
 {{- $service := $values.service | default dict }}
@@ -36,6 +36,7 @@
 {{- end }}
 {{- $secrets := list "manager" "join" "fleetTokens" }}
 {{- if .Values.existingSecret.license }}{{ $secrets = append $secrets "license" }}{{ end }}
+{{- if .Values.serviceMonitor.enabled }}{{ $secrets = append $secrets "metrics" }}{{ end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

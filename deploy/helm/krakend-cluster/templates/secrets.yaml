@@ -6,6 +6,9 @@
 {{- $_ := set $missing $key $entries }}
 {{- end }}
 {{- end }}
+{{- if and .Values.serviceMonitor.enabled (not .Values.existingSecret.metrics) }}
+{{- $_ := set $missing "metrics" (list "token" (printf "--https-ca-from=%s" (include "krakend-cluster.secretName" (dict "root" . "key" "manager")))) }}
+{{- end }}
 {{- if .Values.externalManagers }}
 {{- if hasKey $missing "join" }}
 {{- fail "externalManagers needs existingSecret.join: a Secret with each fleet's key from the managers' join Secret" }}
@@ -32,6 +35,13 @@ rules:
       {{- range $key, $_ := $missing }}
       - {{ include "krakend-cluster.secretName" (dict "root" $ "key" $key) }}
       {{- end }}
+  {{- if hasKey $missing "metrics" }}
+  # The CA derives from the group secret.
+  - apiGroups: [""]
+    resources: [secrets]
+    verbs: [get]
+    resourceNames: [{{ include "krakend-cluster.secretName" (dict "root" . "key" "manager") }}]
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

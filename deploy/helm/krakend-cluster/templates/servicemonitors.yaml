@@ -36,7 +36,14 @@ spec:
       {{- if eq $component "manager" }}
       port: https
       scheme: https
-      tlsConfig: {{ $monitor.tlsConfig | default (dict "insecureSkipVerify" true) | toJson }}
+      {{- $secret := include "krakend-cluster.secretName" (dict "root" $ "key" "metrics") }}
+      {{- if and (get $.Values.managers.settings "https_certificate_file") (not $monitor.tlsConfig) }}
+      {{- fail "managers with their own certificate need its CA in serviceMonitor.tlsConfig" }}
+      {{- end }}
+      authorization:
+        credentials: {name: {{ $secret | quote }}, key: token}
+      {{- /* Prometheus dials a pod's address, and every generated certificate is valid for this name. */}}
+      tlsConfig: {{ $monitor.tlsConfig | default (dict "serverName" "localhost" "ca" (dict "secret" (dict "name" $secret "key" "ca.crt"))) | toJson }}
       {{- else }}
       port: metrics
       {{- end }}

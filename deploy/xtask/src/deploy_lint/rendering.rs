@@ -57,7 +57,13 @@ const INVALID_VALUES: [(&str, &str); 17] = [
 ];
 
 /// Text that the full values must produce, each with the kind and name of its object.
-const EXPECTED_TEXT: [(&str, &str, &str); 18] = [
+const EXPECTED_TEXT: [(&str, &str, &str); 20] = [
+    ("ServiceMonitor", "edge-manager", "\"key\":\"ca.crt\""),
+    (
+        "StatefulSet",
+        "edge-manager",
+        "KRAKEND_CM_METRICS_TOKEN_FILE",
+    ),
     (
         "Service",
         "edge-manager-nodes",

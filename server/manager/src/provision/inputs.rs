@@ -44,6 +44,7 @@ pub enum ProvisionInputError {
 #[derive(Default)]
 pub struct ProvisionInputs {
     pub admin_token: Option<Digest>,
+    pub metrics_token: Option<Digest>,
     pub license: Option<String>,
     pub join_secrets: Vec<(FleetName, JoinSecret)>,
     pub fleet_tokens: Vec<(FleetName, Digest)>,
@@ -88,6 +89,10 @@ impl ProvisionInputs {
             fleet_tokens: fleet_tokens.map(|it| (it.0, sha256(&it.1))).collect(),
             admin_token: admin_token(settings, environment)
                 .map_err(|it| errors.push(it))
+                .ok()
+                .flatten(),
+            metrics_token: metrics_token(settings)
+                .map_err(|error| errors.push(error))
                 .ok()
                 .flatten(),
             license: license(settings, environment)
@@ -215,19 +220,28 @@ fn admin_token(
     environment: EnvLookup<'_>,
 ) -> Result<Option<Digest>, ProvisionInputError> {
     const VARIABLE: &str = "KRAKEND_CM_ADMIN_TOKEN";
-    let key = "admin_token_file";
-    let (text, origin) = match (environment(VARIABLE), &settings.admin_token_file) {
-        (Some(value), _) => (Zeroizing::new(value), VARIABLE.to_owned()),
-        (None, Some(path)) => {
-            let file =
-                read_secret(path).map_err(|source| ProvisionInputError::File { key, source })?;
-            (file.text, format!("{key} {}", path.display()))
-        }
-        (None, None) => return Ok(None),
-    };
-    let token = strip_whitespace(&text);
-    require_length(&token, &origin)?;
-    Ok(Some(sha256(&token)))
+    match (environment(VARIABLE), &settings.admin_token_file) {
+        (Some(value), _) => token_digest(&Zeroizing::new(value), VARIABLE).map(Some),
+        (None, Some(path)) => read_token_digest("admin_token_file", path).map(Some),
+        (None, None) => Ok(None),
+    }
+}
+
+fn metrics_token(settings: &ManagerConfig) -> Result<Option<Digest>, ProvisionInputError> {
+    let path = settings.metrics_token_file.as_deref();
+    path.map(|path| read_token_digest("metrics_token_file", path))
+        .transpose()
+}
+
+fn read_token_digest(key: &'static str, path: &Path) -> Result<Digest, ProvisionInputError> {
+    let file = read_secret(path).map_err(|source| ProvisionInputError::File { key, source })?;
+    token_digest(&file.text, &format!("{key} {}", path.display()))
+}
+
+fn token_digest(text: &str, origin: &str) -> Result<Digest, ProvisionInputError> {
+    let token = strip_whitespace(text);
+    require_length(&token, origin)?;
+    Ok(sha256(&token))
 }
 
 fn license(

@@ -201,6 +201,9 @@ pub struct PartialSettings {
     #[arg(long, value_parser = BoolishValueParser::new())]
     #[serde(deserialize_with = "yes_or_no")]
     pub metrics_open: Option<bool>,
+    /// File with a token that may read /metrics and nothing else [default: none]
+    #[arg(long, value_name = "FILE")]
+    pub metrics_token_file: Option<PathBuf>,
     /// Log format: text or json [default: text]
     #[arg(long, ignore_case = true)]
     #[serde(deserialize_with = "choice")]
@@ -268,6 +271,7 @@ impl PartialSettings {
                 .or(other.alarm_error_percent_each),
             alarm_min_errors: self.alarm_min_errors.or(other.alarm_min_errors),
             alarm_gateway_restarts: self.alarm_gateway_restarts.or(other.alarm_gateway_restarts),
+            metrics_token_file: self.metrics_token_file.or(other.metrics_token_file),
             metrics_open: self.metrics_open.or(other.metrics_open),
             log_format: self.log_format.or(other.log_format),
             log_level: self.log_level.or(other.log_level),

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use axum::{
     extract::{FromRequestParts, RawPathParams, Request, State},
-    http::request::Parts,
+    http::{HeaderMap, request::Parts},
     middleware::Next,
     response::{IntoResponse, Response},
 };
 use krakend_domain::{AuditActor, AuditTrail, ClusterState, FleetName, ObservedRequest};
 
 use super::{
-    authenticate::bearer_token,
+    authenticate::{bearer_token, token_digest},
     caller::{ApiCaller, RequestOrigin},
     permission::{Permission, Scope},
 };
@@ -46,7 +46,7 @@ pub struct GuardContext {
 pub async fn guard(State(context): State<GuardContext>, request: Request, next: Next) -> Response {
     let GuardContext { api, operation } = context;
     let is_open = operation.permission == Permission::Public
-        || (operation.scope == Scope::Metrics && api.settings.metrics_open);
+        || (operation.scope == Scope::Metrics && may_scrape(&api, request.headers()));
     if is_open {
         if let Err(error) = reject_unknown_parameters(operation, request.uri().query()) {
             return error.into_response();
@@ -88,6 +88,14 @@ pub async fn guard(State(context): State<GuardContext>, request: Request, next: 
     };
     record(&api, || caller.audit_actor(), fleet, &response);
     response
+}
+
+/// Whether the settings admit a scraper. Their token is in no state, so it also works after a restore.
+fn may_scrape(api: &ApiContext, headers: &HeaderMap) -> bool {
+    let expected = api.nodes.provision.inputs().metrics_token;
+    api.settings.metrics_open
+        || expected
+            .is_some_and(|expected| bearer_token(headers).map(token_digest) == Some(expected))
 }
 
 /// Checks the request against its operation, and sets `fleet` to the fleet that it concerns.
