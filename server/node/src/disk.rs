@@ -105,13 +105,27 @@ pub fn remove(path: &Path) -> Result<(), DiskError> {
     }
 }
 
-/// Creates the directory, which only its owner may read, and its missing parents.
+/// Creates the directory, which only its owner may read, and its missing parents. Returns after its
+/// name is synced, because the files in it are only as durable as that.
 pub fn create_private_dir(path: &Path) -> Result<(), DiskError> {
     // On a frozen file system, creating a directory blocks even if it already exists.
     if path.is_dir() {
         return Ok(());
     }
-    run_blocking(|| private_files::create_dir(path)).map_err(DiskError::at(path))
+    let creating = || {
+        private_files::create_dir(path)?;
+        krakend_system::sync_tree(path)
+    };
+    run_blocking(creating).map_err(DiskError::at(path))
+}
+
+/// Syncs everything below the directory, which an earlier run may have left in the page cache only.
+pub fn sync_tree(directory: &Path) -> io::Result<()> {
+    run_blocking(|| {
+        #[cfg(test)]
+        hanging::wait(directory);
+        krakend_system::sync_tree(directory)
+    })
 }
 
 /// Simulates hanging disks in tests: writes below a directory block until the test releases it.

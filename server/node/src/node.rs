@@ -3,13 +3,13 @@
 mod local;
 mod reload;
 mod signals;
+mod startup;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use reload::reload_certificates;
 pub(crate) use signals::{ShutdownSignals, shutdown_delay};
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -22,7 +22,7 @@ use crate::applier::OrderApplier;
 use crate::bundles::{BundleResolver, ResolvedVersion};
 use crate::clock;
 use crate::comparison_service::ComparisonService;
-use crate::control::{self, ControlReceivers};
+use crate::control::ControlReceivers;
 use crate::disk;
 use crate::lease::LeaseTracker;
 use crate::limiter::LimiterService;
@@ -34,9 +34,10 @@ use crate::session::{LeaderConnector, LeaveOutcome, NodePhase};
 use crate::settings::NodeSettings;
 use crate::statistics::{CrashCounter, SampleSpool, StatisticsSampler, TrafficTotals};
 use crate::status::StatusReporter;
-use crate::store::{NodeIdentity, NodeStore};
+use crate::store::NodeStore;
 use local::{local_file, serve_local};
 use reload::SighupHandler;
+use startup::load_startup_state;
 
 /// How long startup waits for a disk whose writes hang. After that the gateway starts anyway, because it only needs to read.
 const STARTUP_WRITE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -159,11 +160,11 @@ async fn run_with_notifier(
     notifier.status(&reporter.status_line());
     notifier.ready();
     let systemd_task = tokio::spawn(notify_systemd(notifier.clone(), reporter.clone()));
-    let StartupState { identity, requests } = match loaded {
+    let startup = match loaded {
         Some(loaded) => loaded,
         None => {
             tracing::error!(
-                "the data directory is not writable: the gateway is serving, and the rest of this node starts once it is"
+                "the data directory is not writable, or slow: the gateway is serving, and the rest of this node starts once the disk responds"
             );
             tokio::select! {
                 loaded = loading => loaded??,
@@ -176,6 +177,9 @@ async fn run_with_notifier(
             }
         }
     };
+    if !startup.is_synced {
+        access.mark_unsaved();
+    }
     let sampler = Arc::new(StatisticsSampler::new(
         runtime.clone(),
         applier.clone(),
@@ -190,7 +194,7 @@ async fn run_with_notifier(
     ));
     let (phase, phases) = watch::channel(NodePhase::Running);
     let connector = LeaderConnector {
-        store_id: identity.store_id,
+        store_id: startup.identity.store_id,
         settings: settings.clone(),
         store,
         runtime: runtime.clone(),
@@ -237,7 +241,7 @@ async fn run_with_notifier(
     let ControlReceivers {
         mut leaves,
         comparisons,
-    } = requests;
+    } = startup.requests;
     let comparison_service = ComparisonService {
         runtime: runtime.clone(),
         served,
@@ -304,35 +308,6 @@ async fn run_with_notifier(
         tokio::time::sleep(REPLY_FLUSH_DELAY).await;
     }
     Ok(())
-}
-
-/// The identity and the control socket, which startup obtains from the data directory.
-struct StartupState {
-    identity: NodeIdentity,
-    requests: ControlReceivers,
-}
-
-/// Performs all startup steps that may write to the disk.
-fn load_startup_state(
-    directory: &Path,
-    store: &NodeStore,
-    lease: &LeaseTracker,
-    spool: &SampleSpool,
-) -> anyhow::Result<StartupState> {
-    let identity = store.load_identity()?;
-    let requests = control::listen(directory).unwrap_or_else(|error| {
-        // A disk that has become read-only must not keep the node from serving.
-        tracing::error!(
-            "cannot open the socket for `krakend-node leave` and `compare` in {}: {error}",
-            directory.display()
-        );
-        ControlReceivers::closed()
-    });
-    spool.load()?;
-    if let Some(enrollment) = &identity.enrolled {
-        lease.load(enrollment);
-    }
-    Ok(StartupState { identity, requests })
 }
 
 /// Describes the outcome of the shutdown, and what happens to the node's seat.

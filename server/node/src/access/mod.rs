@@ -82,6 +82,11 @@ impl NodeAccess {
         self.saved.subscribe()
     }
 
+    /// Withholds the confirmation of the loaded list until it has been written again.
+    pub fn mark_unsaved(&self) {
+        self.saved.send_replace(wire::AccessCursor::default());
+    }
+
     pub fn forbids_community_edition(&self) -> bool {
         self.state.lock().replica.forbids_community_edition
     }

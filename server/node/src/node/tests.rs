@@ -215,6 +215,17 @@ fn a_start_on_a_hanging_disk_serves_the_last_version_and_is_licensed_once_it_is_
 }
 
 #[test]
+fn a_start_syncs_the_data_directory_before_it_writes_or_contacts_a_manager() {
+    let dir = tempfile::tempdir().expect("a directory");
+    prepare_data_dir(dir.path());
+    let disk = hang(dir.path());
+    let node = TestNode::start(dir.path());
+    node.wait_for_notification("READY=1");
+    block_until("the start waits", || !disk.blocked_files().is_empty());
+    assert_eq!(disk.blocked_files(), [dir.path()]);
+}
+
+#[test]
 fn samples_include_response_bytes_before_a_manager_is_reached() {
     let dir = tempfile::tempdir().expect("a directory");
     prepare_data_dir(dir.path());
