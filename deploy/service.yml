@@ -83,11 +83,11 @@ seed: 192.168.1.100:7000
 # Seconds from one statistics sample to the next. Must divide a minute.
 #sample_period_s: 10
 
-# Seconds for which the node reports not ready after SIGTERM, keeps serving, and asks clients to reconnect. Balancers and
-# Kubernetes need time to stop sending new connections.
-#shutdown_delay_s: 0
+# Seconds for which the node reports not ready before it stops, keeps serving, and asks clients to reconnect. Balancers and
+# Kubernetes need time to stop sending new connections. Without a seed, the default is 0.
+#shutdown_delay_s: 5
 
-# Seconds that open requests get to finish when the node stops. systemd's TimeoutStopSec must be at least 30 s longer.
+# Seconds that open requests get to finish when the node stops. systemd's TimeoutStopSec must be 25 s longer than both together.
 #shutdown_grace_s: 30
 
 # Threads that serve requests. Default: one for each CPU core that the process may use.

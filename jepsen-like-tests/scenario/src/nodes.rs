@@ -67,7 +67,7 @@ impl NodeProcess {
         );
         write!(
             text,
-            "name: {name}\ndata_dir: {}\njoin_token_file: {}\nlisten: {public}\ngossip_listen: {gossip}\napi_listen: {api}\ngateway: {}\nsample_period_s: {SAMPLE_PERIOD_S}\n",
+            "name: {name}\ndata_dir: {}\njoin_token_file: {}\nlisten: {public}\ngossip_listen: {gossip}\napi_listen: {api}\ngateway: {}\nsample_period_s: {SAMPLE_PERIOD_S}\nshutdown_delay_s: 0\n",
             dir.join("data").display(),
             join_token.display(),
             options.gateway.name(),

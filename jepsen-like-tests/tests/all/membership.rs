@@ -431,7 +431,7 @@ async fn start_node(group: &LoopbackManagerGroup, fleet: &str) -> Result<Running
     let [public, gossip, api] = [0, 1, 2].map(|n| ports::loopback(ports[n]));
     let settings = dir.join("service.yml");
     let text = format!(
-        "seed: {}\nname: node\ndata_dir: {}\njoin_token_file: {}\nlisten: {public}\ngossip_listen: {gossip}\napi_listen: {api}\ngateway: embedded\n",
+        "seed: {}\nname: node\ndata_dir: {}\njoin_token_file: {}\nlisten: {public}\ngossip_listen: {gossip}\napi_listen: {api}\ngateway: embedded\nshutdown_delay_s: 0\n",
         group.managers[0].address(1),
         dir.join("data").display(),
         dir.join("join-token").display(),

@@ -45,7 +45,7 @@ async fn a_live_machine_moves_from_krakend_to_a_node_and_back() -> Result<()> {
     write_private(&token_file, &token)?;
     let settings = dir.path().join("service.yml");
     let text = format!(
-        "seed: {}\nname: gateway-1\njoin_token_file: {}\nconfig: {}\ndata_dir: {}\nkrakend_bin: {}\ngossip_listen: {}\napi_listen: {}\n",
+        "seed: {}\nname: gateway-1\njoin_token_file: {}\nconfig: {}\ndata_dir: {}\nkrakend_bin: {}\ngossip_listen: {}\napi_listen: {}\nshutdown_delay_s: 0\n",
         group.managers[0].node_address,
         token_file.display(),
         file.display(),

@@ -39,7 +39,7 @@ impl RunningNode {
         std::fs::create_dir_all(&home)?;
         let seeds: Vec<_> = seeds.iter().map(|seed| format!("\"{seed}\"")).collect();
         let text = format!(
-            "seed: [{}]\nname: {name}\ndata_dir: {}\njoin_token_file: {}\nlisten: 127.0.0.1:{}\ngossip_listen: 127.0.0.1:{}\napi_listen: 127.0.0.1:{}\ngateway: embedded\n",
+            "seed: [{}]\nname: {name}\ndata_dir: {}\njoin_token_file: {}\nlisten: 127.0.0.1:{}\ngossip_listen: 127.0.0.1:{}\napi_listen: 127.0.0.1:{}\ngateway: embedded\nshutdown_delay_s: 0\n",
             seeds.join(", "),
             home.join("data").display(),
             dir.join("join-token").display(),

@@ -36,7 +36,7 @@ async fn a_node_sends_ready_watchdog_and_stopping_notifications() -> Result<()> 
     let [dead_seed, public, gossip, api] = [0, 1, 2, 3].map(|index| loopback(ports[index]));
     let settings = dir.path().join("service.yml");
     let text = format!(
-        "seed: {dead_seed}\ndata_dir: {}\nlisten: {public}\ngossip_listen: {gossip}\napi_listen: {api}\ngateway: embedded\n",
+        "seed: {dead_seed}\ndata_dir: {}\nlisten: {public}\ngossip_listen: {gossip}\napi_listen: {api}\ngateway: embedded\nshutdown_delay_s: 0\n",
         dir.path().join("data").display()
     );
     std::fs::write(&settings, text)?;

@@ -8,7 +8,6 @@
   "listen" "[::]:8080"
   "api_listen" "[::]:7080"
   "ephemeral" true
-  "shutdown_delay_s" 5
 }}
 {{- with .root.Values.externalManagers }}
 {{- /* The managers' Service carries no UDP. */}}

@@ -77,7 +77,7 @@ impl NodeMachine {
             (API_PORT, String::new())
         };
         let text = format!(
-            "seed:\n{seeds}name: {name}\ndata_dir: {}\njoin_token_file: {}\napi_listen: 0.0.0.0:{api}\n{ports}gateway: embedded\nretry_max_s: 3\nshutdown_grace_s: 5\n",
+            "seed:\n{seeds}name: {name}\ndata_dir: {}\njoin_token_file: {}\napi_listen: 0.0.0.0:{api}\n{ports}gateway: embedded\nretry_max_s: 3\nshutdown_delay_s: 0\nshutdown_grace_s: 5\n",
             dir.join("data").display(),
             options.token.display(),
         );

@@ -174,6 +174,7 @@ impl ContainerCluster {
             ("API_LISTEN", api.to_string()),
             ("SAMPLE_PERIOD_S", "1".into()),
             ("RETRY_MAX_S", "1".into()),
+            ("SHUTDOWN_DELAY_S", "0".into()),
         ];
         let settings = settings
             .into_iter()

@@ -265,7 +265,10 @@ impl NodePool {
             None => binary,
             Some(name) => wrappers::with_machine_id(name, &node.dir, &binary)?,
         };
-        let process = ChildProcess::start(&name, &binary, &["--settings", &settings], &log)?;
+        // Not in the file, where the nodes of release 0.1 would reject the key.
+        let environment = [("KRAKEND_NODE_SHUTDOWN_DELAY_S", "0")];
+        let arguments = ["--settings", &settings];
+        let process = ChildProcess::start_with_env(&name, &binary, &arguments, &environment, &log)?;
         node.process = Some(process);
         until("the node answers", TIMEOUT, || async {
             self.status(index).await.map(PollResult::Ready)

@@ -225,7 +225,7 @@ async fn leave_cluster(arguments: LeaveArgs) -> ExitCode {
         Ok(settings) => settings,
         Err(error) => return report_invalid_settings(&error.to_string()),
     };
-    let timeout = settings.shutdown_grace + LEAVE_EXTRA_TIMEOUT;
+    let timeout = settings.shutdown_delay + settings.shutdown_grace + LEAVE_EXTRA_TIMEOUT;
     match control::request_leave(&settings.data_dir, timeout).await {
         Ok(outcome) => print_output(outcome.trim_end()),
         Err(error) => fail(&error.into()),

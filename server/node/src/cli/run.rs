@@ -45,14 +45,9 @@ pub struct RunArgs {
     /// Path to the KrakenD binary, if it is not on the PATH
     #[arg(long, value_name = "FILE", env = "KRAKEND_NODE_KRAKEND_BIN")]
     krakend_bin: Option<PathBuf>,
-    /// Seconds for which the gateway fails its health check and keeps serving after SIGTERM
-    #[arg(
-        long,
-        value_name = "SECONDS",
-        env = "KRAKEND_NODE_SHUTDOWN_DELAY_S",
-        default_value_t = 0
-    )]
-    shutdown_delay_s: u64,
+    /// Seconds for which the gateway fails its health check and keeps serving after SIGTERM [default: 5 in a fleet, else 0]
+    #[arg(long, value_name = "SECONDS", env = "KRAKEND_NODE_SHUTDOWN_DELAY_S")]
+    shutdown_delay_s: Option<u64>,
     /// Addresses or networks of the load balancers that use the PROXY protocol, such as 10.0.0.0/8
     #[arg(
         long,
@@ -145,7 +140,7 @@ async fn join_fleet(arguments: RunArgs) -> ExitCode {
         config: arguments.config,
         gateway: Some(arguments.gateway),
         krakend_bin: arguments.krakend_bin,
-        shutdown_delay_s: Some(arguments.shutdown_delay_s).filter(|it| *it > 0),
+        shutdown_delay_s: arguments.shutdown_delay_s,
         threads: arguments.limits.threads,
         max_connections: arguments.limits.max_connections,
         max_body_bytes: arguments.limits.max_body_bytes,
@@ -246,7 +241,8 @@ async fn serve(
         never = reloading => never,
     };
     let stopping = async {
-        if let Some(delay) = shutdown_delay(name, Duration::from_secs(arguments.shutdown_delay_s)) {
+        let configured = Duration::from_secs(arguments.shutdown_delay_s.unwrap_or(0));
+        if let Some(delay) = shutdown_delay(name, configured) {
             gateway.set_draining(true);
             tokio::time::sleep(delay).await;
         }

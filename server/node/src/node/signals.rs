@@ -7,12 +7,14 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 /// Signals that arrive within this window count as one stop request.
 const DEBOUNCE_WINDOW: Duration = Duration::from_secs(1);
 
-/// How long a gateway keeps serving, without being ready, after this signal. An orchestrator sends SIGTERM while balancers still
-/// send new connections; a person at a terminal sends SIGINT.
-pub fn shutdown_delay(signal: &str, configured: Duration) -> Option<Duration> {
-    let delay = (signal == "SIGTERM" && !configured.is_zero()).then_some(configured)?;
-    tracing::info!("{signal}: not ready any more, and serving for another {delay:?}");
-    Some(delay)
+/// How long a gateway keeps serving, without being ready, because balancers still send new
+/// connections. Only SIGINT, which comes from a person at a terminal, stops it at once.
+pub fn shutdown_delay(cause: &str, configured: Duration) -> Option<Duration> {
+    if cause == "SIGINT" || configured.is_zero() {
+        return None;
+    }
+    tracing::info!("{cause}: not ready any more, and serving for another {configured:?}");
+    Some(configured)
 }
 
 /// Listens for SIGTERM and SIGINT.
@@ -45,5 +47,17 @@ impl ShutdownSignals {
                 return name;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_stop_but_an_interrupt_gives_notice() {
+        let delay = Duration::from_secs(5);
+        let delays = ["SIGTERM", "leave", "SIGINT"].map(|cause| shutdown_delay(cause, delay));
+        assert_eq!(delays, [Some(delay), Some(delay), None]);
     }
 }

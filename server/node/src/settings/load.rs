@@ -123,7 +123,9 @@ impl PartialSettings {
                 .value_or_default(address.map_err(|reason| invalid_value(key, value, reason)))
         };
         let seeds = parse_list(&self.seed.unwrap_or_default());
-        let seeds = seeds.iter().map(|seed| address("seed", seed)).collect();
+        let seeds: Vec<_> = seeds.iter().map(|seed| address("seed", seed)).collect();
+        // A node without managers is in no fleet, so no other node could take its traffic.
+        let default_shutdown_delay_s = if seeds.is_empty() { 0 } else { 5 };
         let gossip_advertise = self.gossip_advertise.filter(|it| !it.trim().is_empty());
         let gossip_advertise = gossip_advertise.map(|it| address("gossip_advertise", &it));
         let period = self.sample_period_s.unwrap_or(10);
@@ -152,7 +154,9 @@ impl PartialSettings {
             ephemeral: self.ephemeral.unwrap_or(false),
             config_fallback: self.config_fallback.unwrap_or(false),
             opens_debug_endpoint: false,
-            shutdown_delay: Duration::from_secs(self.shutdown_delay_s.unwrap_or(0)),
+            shutdown_delay: Duration::from_secs(
+                self.shutdown_delay_s.unwrap_or(default_shutdown_delay_s),
+            ),
             name: (self.name)
                 .filter(|it| !it.trim().is_empty())
                 .unwrap_or_else(host),

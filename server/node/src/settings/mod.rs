@@ -183,8 +183,8 @@ pub struct PartialSettings {
     /// Statistics sampling period, in seconds; must divide 60 [default: 10]
     #[arg(long, value_name = "SECONDS")]
     pub sample_period_s: Option<u64>,
-    /// Seconds for which the node reports not ready and keeps serving after SIGTERM, so that load balancers can remove it [default:
-    /// 0]
+    /// Seconds for which the node reports not ready and keeps serving before it stops, so that load balancers can remove it
+    /// [default: 5, or 0 without a seed]
     #[arg(long, value_name = "SECONDS")]
     pub shutdown_delay_s: Option<u64>,
     /// Seconds to wait for open requests to finish when the node stops [default: 30]

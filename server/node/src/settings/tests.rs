@@ -134,6 +134,7 @@ fn the_annotated_example_is_true_and_names_every_key_and_its_default() {
     assert_eq!(all.api_listen, defaults.api_listen);
     assert_eq!(all.gateway, defaults.gateway);
     assert_eq!(all.sample_period, defaults.sample_period);
+    assert_eq!(all.shutdown_delay, defaults.shutdown_delay);
     assert_eq!(all.shutdown_grace, defaults.shutdown_grace);
     assert_eq!(all.retry_max, defaults.retry_max);
     assert_eq!(all.log_format, defaults.log_format);
@@ -258,5 +259,17 @@ fn a_proxys_password_is_refused_in_a_flag_and_repeated_in_no_message() {
             message.contains("manager_proxy") && !message.contains("hunter2"),
             "{message}"
         );
+    }
+}
+
+#[test]
+fn only_a_node_of_a_fleet_delays_its_stop_by_default() {
+    for (file, seconds) in [
+        ("seed: s:1", 5),
+        ("seed: s:1\nshutdown_delay_s: 0", 0),
+        ("config: krakend.json", 0),
+    ] {
+        let settings = load(PartialSettings::default(), &[], file).expect(file);
+        assert_eq!(settings.shutdown_delay.as_secs(), seconds, "{file}");
     }
 }
