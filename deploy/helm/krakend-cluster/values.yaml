@@ -202,10 +202,12 @@ fleetDefaults:
     tls: {}
     labels: {}
     annotations: {}
-  # Add `limits: {memory: 512Mi}` or more: a gateway fits its buffers and caches to the limit, and has no total for its caches without one.
   # Without a CPU limit, it starts a thread for each core of the machine, unless you set `settings.threads`.
   resources:
     requests: {cpu: 100m, memory: 128Mi}
+  # Where `resources` has no memory limit, it is this or twice the request, whichever is more. Empty: none.
+  # A gateway fits its buffers and caches to its limit.
+  defaultMemoryLimit: 1Gi
   podDisruptionBudget:
     enabled: true
     maxUnavailable: 1

@@ -1,6 +1,7 @@
 //! `cargo xtask lint-deploy`: checks the Helm chart, the shell scripts, the workflow and the notices without a cluster. Part of `cargo xtask test --full`.
 
 mod rendering;
+mod reused_values;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -65,6 +66,7 @@ pub fn run() -> Result<()> {
         )?;
     }
     rendering::check(&helm)?;
+    reused_values::check(&helm)?;
     match ensure_validator()? {
         Some(validator) => check_schemas(&helm, &validator),
         None => skip("the chart's objects against Kubernetes' schemas: there is no python3"),

@@ -26,7 +26,7 @@ initContainers: {{- toYaml . | nindent 2 }}
 {{- end }}
 containers:
   - name: gateway
-    {{- include "krakend-cluster.container" (dict "root" .root "image" $values.image "resources" $values.resources) | nindent 4 }}
+    {{- include "krakend-cluster.container" (dict "root" .root "image" $values.image "resources" (include "krakend-cluster.gatewayResources" $values | fromYaml)) | nindent 4 }}
     env:
       {{- include "krakend-cluster.settingsEnv" (dict "prefix" "KRAKEND_NODE" "defaults" $settings "overrides" (omit $values.settings "variables")) | trim | nindent 6 }}
       {{- /* One each: KRAKEND_NODE_VARIABLES holds a single pair, because a value may contain commas. */}}
@@ -82,6 +82,30 @@ volumes:
       defaultMode: 288 # 0440
   {{- end }}
   {{- with $values.extraVolumes }}{{ toYaml . | nindent 2 }}{{ end }}
+{{- end }}
+
+{{/*
+A gateway's resources, as YAML. Takes a fleet's values. A plain default in `resources.limits` could be below the fleet's request, which
+Kubernetes rejects. Reused values of earlier charts have no defaultMemoryLimit, so pods that may need more get no limit unasked.
+*/}}
+{{- define "krakend-cluster.gatewayResources" -}}
+{{- $resources := deepCopy (.resources | default dict) -}}
+{{- $limits := $resources.limits | default dict -}}
+{{- if and .defaultMemoryLimit (not $limits.memory) -}}
+{{- $request := include "krakend-cluster.mebibytes" (($resources.requests | default dict).memory | default 0) -}}
+{{- $limit := max (include "krakend-cluster.mebibytes" .defaultMemoryLimit) (mul 2 $request) -}}
+{{- $_ := set $resources "limits" (set $limits "memory" (printf "%dMi" $limit)) -}}
+{{- end -}}
+{{- toYaml $resources -}}
+{{- end }}
+
+{{/* Converts a Kubernetes quantity to MiB, rounding up. */}}
+{{- define "krakend-cluster.mebibytes" -}}
+{{- $text := include "krakend-cluster.scalar" . -}}
+{{- $unit := regexFind "[A-Za-z]*$" $text -}}
+{{- $factors := dict "" 1 "m" 1e-3 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 -}}
+{{- $factor := get $factors $unit | required (printf "%s is no amount of memory: write it like 512Mi or 2Gi" $text) -}}
+{{- divf (mulf (trimSuffix $unit $text) $factor) 1048576 | ceil | int64 -}}
 {{- end }}
 
 {{/*

@@ -2,6 +2,7 @@
 Parts of pods and Services that managers, gateways and Jobs share.
 
 `helm upgrade --reuse-values` renders with the defaults of the installed chart, so a value that a later chart added may be absent.
+Its template repeats the default, which `cargo xtask lint-deploy` checks against ci/released.
 */}}
 
 {{/* What all containers have. Takes root, image and resources. */}}

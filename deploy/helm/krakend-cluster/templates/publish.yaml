@@ -37,6 +37,7 @@ data: {{- toYaml $data | nindent 2 }}
 {{ include "krakend-cluster.replaceLeftoverHook" (merge (dict "name" $hookName) $context) }}
 {{- else }}
 {{- $rollout := $values.rollout }}
+{{- $timeout := int ($rollout.timeoutSeconds | default 1500) }}
 {{- $flags := list }}
 {{- $declared := dig "fleets" $fleet dict $.Values.installation | default dict }}
 {{- if not (or $rollout.usePolicy (hasKey $declared "policy")) }}
@@ -55,7 +56,7 @@ data: {{- toYaml $data | nindent 2 }}
 {{- $gateway := dict "root" $ "component" "gateway" "fleet" $fleet "name" (printf "%s-gateway-%s" $prefix $fleet) "values" $values }}
 {{- $newPods = printf "%s.%s.svc.%s" (include "krakend-cluster.newPodsService" $gateway) $.Release.Namespace $.Values.clusterDomain }}
 {{- end }}
-{{- $env := dict "FLEET" $fleet "ROLLOUT_FLAGS" (join "\n" $flags) "NEW_PODS" $newPods "TIMEOUT_S" (int $rollout.timeoutSeconds) }}
+{{- $env := dict "FLEET" $fleet "ROLLOUT_FLAGS" (join "\n" $flags) "NEW_PODS" $newPods "TIMEOUT_S" $timeout }}
 {{- $job := merge (dict "source" $source "publishArgs" $values.publishArgs "env" $env) $context }}
 {{- $start := include "krakend-cluster.publishPod" (set $job "mode" "start") }}
 ---
@@ -88,7 +89,7 @@ spec:
   # A failed rollout is final. An evicted pod is replaced, and follows the same rollout.
   backoffLimit: 0
   # Argo CD syncs no later commit while a hook runs. The margin is for a pod that cannot start or reach the managers.
-  activeDeadlineSeconds: {{ add $rollout.timeoutSeconds 600 }}
+  activeDeadlineSeconds: {{ add $timeout 600 }}
   podFailurePolicy:
     rules:
       - action: Ignore

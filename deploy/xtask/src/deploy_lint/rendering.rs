@@ -110,6 +110,7 @@ pub(super) fn check(helm: &HelmCli) -> Result<()> {
     check_optional_values(&full)?;
     check_start_job(helm, &minimal)?;
     check_policy(helm, &minimal)?;
+    check_memory_limit(helm)?;
     check_backup_recipients(helm)?;
     check_restore(helm)?;
     check_gateways_only(helm)?;
@@ -256,6 +257,19 @@ fn check_policy(helm: &HelmCli, minimal: &str) -> Result<()> {
         minimal.contains("--canary") && !helm.render(MINIMAL, &with_policy)?.contains("--canary"),
         "a publication must leave a declared policy alone"
     );
+    Ok(())
+}
+
+fn check_memory_limit(helm: &HelmCli) -> Result<()> {
+    for (request, limit) in [("128Mi", "1024Mi"), ("1.5Gi", "3072Mi"), ("2G", "3816Mi")] {
+        let value = format!("fleets.default.resources.requests.memory={request}");
+        let rendered = helm.render(MINIMAL, &["--set", &value])?;
+        let gateways = find_object(&rendered, "Deployment", "krakend-gateway-default")?;
+        ensure!(
+            gateways.contains(&format!("memory: {limit}")),
+            "a gateway that requests {request} is not limited to {limit}"
+        );
+    }
     Ok(())
 }
 
