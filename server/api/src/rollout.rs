@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{NodeState, RolloutProgress, RolloutSummary};
 
-/// Answer of `GET /v1/fleets/{fleet}/rollout?version=&wait=`: how far the nodes that hold a seat are with a version.
+/// Answer of `GET /v1/fleets/{fleet}/rollout?version=&wait=`: how far the nodes are with a version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Rollout {
@@ -16,15 +16,15 @@ pub struct Rollout {
     /// The version that replaced this one; nodes that apply it count as done.
     pub superseded_by: Option<u64>,
     pub progress: RolloutProgress,
-    /// Nodes that are active or unreachable, refusals first, then those that are awaited.
+    /// Nodes that are active, unreachable or without a seat: refusals first, then those that are awaited.
     pub nodes: Vec<NodeRollout>,
     /// The newest staged rollout of this version; absent where it went to all nodes at once.
     #[serde(default)]
     pub staged: Option<RolloutSummary>,
-    /// Names of the fleet's nodes that wait for a seat and serve another version. They get this one with their seat.
+    /// Names of the fleet's nodes without a seat that do not serve this version yet, or have refused it.
     #[serde(default)]
     pub waiting_for_seat: Vec<String>,
-    /// Names of the nodes without a seat that were sent this version, and have not refused it.
+    /// Names of the nodes without a seat that serve this version or a later one.
     #[serde(default)]
     pub sent_without_seat: Vec<String>,
     /// Names of the nodes that are down but may be cut off and still serve an older version. They are not awaited.

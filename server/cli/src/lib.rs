@@ -57,6 +57,7 @@ mod resource_update;
 mod response_error;
 mod restore_review;
 mod rollout;
+mod seatless;
 mod secret;
 mod silences;
 pub mod snapshot;

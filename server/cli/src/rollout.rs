@@ -284,6 +284,8 @@ impl RolloutSelector {
             (Action::Abort, api::RolloutPhase::RolledBack)
                 if last.summary.unconfirmed_nodes.is_empty() =>
             {
+                let version = last.summary.from_version;
+                crate::seatless::wait_for_version(client, fleet, version, deadline).await?;
                 Ok(describe::status_line(&last.summary))
             }
             _ => verdict(&last.summary, deadline),

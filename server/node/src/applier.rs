@@ -199,11 +199,6 @@ impl OrderApplier {
         }));
     }
 
-    /// Drops the pending order, because the free version does not apply orders.
-    pub fn clear_pending_order(&self) {
-        self.pending.send_replace(None);
-    }
-
     /// Returns the epoch and generation of the newest accepted order.
     pub fn desired(&self) -> crate::store::OrderId {
         self.state.lock().newest

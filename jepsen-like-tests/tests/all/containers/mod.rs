@@ -14,7 +14,7 @@ use crate::group::TIMEOUT;
 use cluster::{ContainerCluster, OLD_SECRET, SECRET};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pod_without_a_seat_serves_follows_a_rollback_and_takes_a_freed_seat() -> Result<()> {
+async fn a_pod_without_a_seat_follows_every_version_and_takes_a_freed_seat() -> Result<()> {
     let cluster = ContainerCluster::start(1).await?;
     // The image's configuration is served only while the fleet has no version. A placeholder configuration is never served.
     let placeholder = cluster.start_pod_with("empty", r#"{"version": 3}"#, &[])?;
@@ -36,9 +36,8 @@ async fn a_pod_without_a_seat_serves_follows_a_rollback_and_takes_a_freed_seat()
     waiter
         .wait_for_log("a rollout restarted the gateway")
         .await?;
-    let output = cluster.publish("three", "--wait", 0).await?;
-    ensure!(output.contains("until a seat is free: waiter"), "{output}");
-    ensure!(waiter.served_name().await? == "two");
+    cluster.publish("three", "--wait", 0).await?;
+    ensure!(waiter.served_name().await? == "three");
     cluster.run("config rollback 1 --wait", 0).await?;
     waiter.wait_until_serving("one").await?;
     let output = cluster.publish("three", "--if-changed --wait", 0).await?;
@@ -46,8 +45,9 @@ async fn a_pod_without_a_seat_serves_follows_a_rollback_and_takes_a_freed_seat()
     ensure!(first.served_name().await? == "one");
 
     cluster.publish("four", "--if-changed --wait", 0).await?;
+    ensure!(waiter.served_name().await? == "four");
     first.stop().await?;
-    waiter.wait_until_serving("four").await
+    waiter.wait_for_log("joined: ").await
 }
 
 #[tokio::test(flavor = "multi_thread")]

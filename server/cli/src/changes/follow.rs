@@ -15,6 +15,7 @@ use crate::{
     hint::fleet_flag,
     output::{EXIT_REFUSED, EXIT_SUPERSEDED, EXIT_TIMEOUT, ExitCodeError, OutputFormat},
     rollout::WaitDeadline,
+    seatless,
 };
 
 /// A wait outlasts a failover, but not managers that stay away.
@@ -27,6 +28,7 @@ pub struct ChangeProgress {
     others: Map<String, Value>,
     pub status: PublicationStatus,
     pub description: String,
+    version: Option<u64>,
     position: Option<u32>,
     waits_for: Option<String>,
 }
@@ -85,6 +87,10 @@ pub async fn follow(
     loop {
         let line = match ChangeProgress::fetch(client, fleet, id).await {
             Ok(change) if !change.status.is_pending() || deadline.has_expired() => {
+                if let (PublicationStatus::Served, Some(version)) = (change.status, change.version)
+                {
+                    seatless::wait_for_version(client, fleet, version, deadline).await?;
+                }
                 return Ok(change);
             }
             Ok(change) => {

@@ -107,7 +107,8 @@ impl PostPublishArgs {
                 rollout::follow::verdict(&last.summary, deadline)?;
             }
         }
-        Ok(())
+        crate::seatless::wait_for_version(client, fleet, current.summary.from_version, deadline)
+            .await
     }
 
     async fn abort_if_failed(

@@ -1,6 +1,6 @@
 //! Waits until a fleet's nodes have applied a version.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use krakend_api as api;
 
@@ -133,7 +133,7 @@ pub async fn may_abort(
     Ok(session.name == author)
 }
 
-/// Warns about nodes that keep serving an older version because they are waiting for a seat, or are cut off.
+/// Warns about nodes that keep serving an older version because they are cut off.
 pub async fn report_uncounted_nodes(
     client: &ApiClient,
     fleet: &str,
@@ -148,20 +148,12 @@ pub async fn report_uncounted_nodes(
 }
 
 fn warn_about_uncounted_nodes(rollout: &api::Rollout, output: OutputFormat) {
-    if output != OutputFormat::Table {
-        return;
-    }
-    for (names, until) in [
-        (&rollout.waiting_for_seat, "a seat is free"),
-        (&rollout.cut_off, "there is contact again"),
-    ] {
-        if !names.is_empty() {
-            let version = rollout.version;
-            krakend_log::print_stderr!(
-                "warning: without v{version} until {until}: {}",
-                names.join(", ")
-            );
-        }
+    if output == OutputFormat::Table && !rollout.cut_off.is_empty() {
+        krakend_log::print_stderr!(
+            "warning: without v{} until there is contact again: {}",
+            rollout.version,
+            rollout.cut_off.join(", ")
+        );
     }
 }
 
@@ -239,29 +231,19 @@ fn is_permanent(error: &anyhow::Error) -> bool {
 /// so the outcome is open.
 fn is_decided(rollout: &api::Rollout) -> bool {
     let progress = &rollout.progress;
-    let has_nodes = progress.total > 0 || !rollout.sent_without_seat.is_empty();
-    progress.refused > 0 || (progress.pending == 0 && has_nodes)
+    // A manager of release 0.4 names the nodes without a seat, and does not count them.
+    let is_everywhere = progress.pending == 0 && rollout.waiting_for_seat.is_empty();
+    progress.refused > 0 || (is_everywhere && progress.total > 0)
 }
 
 fn progress_line(rollout: &api::Rollout) -> String {
     let progress = &rollout.progress;
     let nodes = plural(progress.total, "node");
     let line = format!("v{} on {} of {nodes}", rollout.version, progress.applied);
-    match (
-        rollout.sent_without_seat.len(),
-        rollout.waiting_for_seat.len(),
-    ) {
-        _ if progress.total > 0 => line,
-        (0, 0) => format!("{line}: waiting for a node to come up"),
-        (0, _) => {
-            format!("{line}: its nodes have no seat, and need a larger licence to get new versions")
-        }
-        (sent, _) => format!(
-            "v{} was sent to {} without a seat; later versions need a larger licence",
-            rollout.version,
-            plural(sent as u32, "node")
-        ),
+    if progress.total == 0 {
+        return format!("{line}: waiting for a node to come up");
     }
+    line
 }
 
 /// Returns the final progress line on success, or an error with the exit code for a refusal or a timeout.
@@ -294,8 +276,10 @@ fn verdict(rollout: &api::Rollout, timeout: Duration) -> anyhow::Result<String> 
         .nodes
         .iter()
         .filter(|it| it.state == api::NodeRolloutState::Pending);
-    let names: Vec<_> = pending.map(|it| it.name.as_str()).collect();
-    let (names, timeout) = (names.join(", "), timeout.as_secs());
+    let mut names: BTreeSet<_> = pending.map(|it| it.name.as_str()).collect();
+    names.extend(rollout.waiting_for_seat.iter().map(String::as_str));
+    let names = Vec::from_iter(names).join(", ");
+    let timeout = timeout.as_secs();
     let text = format!("{line} after {timeout} s; without it: {names}");
     Err(ExitCodeError::with_code(EXIT_TIMEOUT, text))
 }
@@ -336,14 +320,11 @@ mod tests {
             "{error}"
         );
         let seatless = api::Rollout {
-            sent_without_seat: vec!["pod".into()],
-            ..rollout(0, 0)
+            waiting_for_seat: vec!["pod".into()],
+            ..rollout(2, 2)
         };
-        assert!(
-            verdict(&seatless, timeout)
-                .expect("sent")
-                .contains("without a seat")
-        );
+        let error = verdict(&seatless, timeout).expect_err("one is behind");
+        assert!(error.to_string().ends_with("without it: pod"), "{error}");
         assert_eq!(
             verdict(&rollout(2, 2), timeout).expect("done"),
             "v5 on 2 of 2 nodes"

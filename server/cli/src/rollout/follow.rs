@@ -15,6 +15,7 @@ use crate::{
     output::{
         EXIT_REFUSED, EXIT_SUPERSEDED, EXIT_TIMEOUT, ExitCodeError, OutputFormat, print_line,
     },
+    seatless,
     tables::format_duration,
 };
 
@@ -98,6 +99,10 @@ pub async fn follow(
         let mut window = String::new();
         let status = match find(client, fleet, Some(id)).await {
             Ok(staged) if has_ended(staged.summary.phase) || deadline.has_expired() => {
+                if staged.summary.phase == Phase::Complete {
+                    seatless::wait_for_version(client, fleet, staged.summary.version, deadline)
+                        .await?;
+                }
                 return Ok(staged);
             }
             Ok(staged) => {

@@ -141,25 +141,6 @@ impl ClusterState {
         !responses.is_empty() && 2 * refusals.count() >= responses.len()
     }
 
-    /// Whether a node without a seat may keep serving this version. Such a node is not sent new versions, but must leave a version
-    /// that was refused or rolled back.
-    pub fn may_keep_version(&self, fleet: &FleetName, number: u64, digest: &Digest) -> bool {
-        let serving = self.serving_version(fleet);
-        let is_known = (self.version(fleet, number)).is_some_and(|it| it.digest == *digest);
-        let is_followed_by_rollback = || {
-            let later =
-                (number + 1..=serving).filter_map(|later| self.stored_history(fleet, later));
-            later
-                .into_iter()
-                .any(|history| history.is_rollback && history.status != VersionStatus::Staged)
-        };
-        is_known
-            && (number == serving
-                || (number < serving
-                    && self.version_status(fleet, number).is_accepted()
-                    && !is_followed_by_rollback()))
-    }
-
     /// The running nodes that received a failed rollout's change and have not confirmed the rollback.
     pub fn unconfirmed_rollbacks(&self, rollout: &Rollout) -> Vec<&NodeRecord> {
         let is_rollback = matches!(

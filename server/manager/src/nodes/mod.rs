@@ -78,6 +78,8 @@ pub use request_search::{
 };
 pub use rpc::{call_node, handle_relayed};
 pub use seat_waiters::SeatWaiter;
+#[cfg(test)]
+pub use seat_waiters::WaiterRefusal;
 pub use session_registry::{DuplicateNodeId, SessionRegistry};
 pub use trials::{Trial, handle_relayed_trial, run_trial};
 

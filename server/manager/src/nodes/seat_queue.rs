@@ -163,7 +163,7 @@ pub(super) async fn wait_for_seat(
             message = messages.try_next() => {
                 match message?.ok_or_else(|| Status::cancelled("the node hung up"))?.message {
                     Some(IncomingMessage::CertificateKept(_)) => return Ok(SeatWaitOutcome::Reconnect),
-                    Some(IncomingMessage::Acknowledgement(it)) if !it.refusal.is_empty() => offer.record_refusal(),
+                    Some(IncomingMessage::Acknowledgement(ack)) => offer.record_acknowledgement(&ack),
                     Some(IncomingMessage::AccessConfirmed(cursor)) => access_reports::confirm(context, node_id, cursor),
                     Some(IncomingMessage::AccessReport(report)) => access_reports::receive(context, node_id, &identity.fleet, report).await,
                     _ => {}

@@ -19,8 +19,9 @@ const MAX_SEATLESS_NODES: usize = 10_000;
 
 /// A node without a seat.
 pub(super) struct SeatlessNode {
-    /// The node's fleet, and the version that it serves or was sent (0 for none).
+    /// The node's fleet, and the version that it serves (0 for none).
     serving_version: Option<(FleetName, u64)>,
+    refusal: Option<WaiterRefusal>,
     name: String,
     last_logged: Instant,
     last_request: Instant,
@@ -36,6 +37,16 @@ pub struct SeatWaiter {
     pub name: String,
     /// The node's fleet and version, once they are known.
     pub serves: Option<(FleetName, u64)>,
+    /// Absent from a leader of release 0.4, like `refusal`.
+    pub node_id: Option<NodeId>,
+    pub refusal: Option<WaiterRefusal>,
+}
+
+/// The last version that a node without a seat was sent, if it refused that.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WaiterRefusal {
+    pub version: u64,
+    pub text: String,
 }
 
 impl SessionRegistry {
@@ -59,6 +70,7 @@ impl SessionRegistry {
         }
         let first = SeatlessNode {
             serving_version: None,
+            refusal: None,
             name: name.into(),
             last_logged: now,
             last_request: now,
@@ -88,22 +100,31 @@ impl SessionRegistry {
         }
     }
 
-    pub(super) fn set_waiter_version(&self, node_id: NodeId, fleet: &FleetName, version: u64) {
+    pub(super) fn set_waiter_version(
+        &self,
+        node_id: NodeId,
+        fleet: &FleetName,
+        version: u64,
+        refusal: Option<WaiterRefusal>,
+    ) {
         if let Some(node) = self.seatless().get_mut(&node_id) {
             node.serving_version = Some((fleet.clone(), version));
+            node.refusal = refusal;
         }
     }
 
     /// The nodes that wait for a seat, sorted by name.
     pub fn seat_waiters(&self) -> Vec<SeatWaiter> {
         let seatless = self.seatless();
-        let active = seatless.values();
-        let active =
-            active.filter(|it| !it.is_disconnected && it.last_request.elapsed() < WAITER_TTL);
+        let active = seatless
+            .iter()
+            .filter(|(_, node)| !node.is_disconnected && node.last_request.elapsed() < WAITER_TTL);
         let mut waiters: Vec<_> = active
-            .map(|it| SeatWaiter {
-                name: it.name.clone(),
-                serves: it.serving_version.clone(),
+            .map(|(id, node)| SeatWaiter {
+                name: node.name.clone(),
+                serves: node.serving_version.clone(),
+                node_id: Some(*id),
+                refusal: node.refusal.clone(),
             })
             .collect();
         waiters.sort_by(|a, b| a.name.cmp(&b.name));

@@ -78,11 +78,7 @@ pub(super) async fn acknowledge(
         } else {
             digest("rendered_digest", &ack.rendered_digest)?
         },
-        // Redact the gateway's message: it may quote a URL with a password, and every user can read it.
-        refusal: refused.then(|| {
-            let text = without_secrets(&ack.refusal);
-            text.chars().take(MAX_REFUSAL_CHARS).collect()
-        }),
+        refusal: refusal_text(&ack),
     };
     match propose(&context.group, command).await {
         Ok(_) => Ok(()),
@@ -90,4 +86,13 @@ pub(super) async fn acknowledge(
         Err(ProposeError::Rejected { .. }) => Ok(()),
         Err(error) => Err(Status::unavailable(error.to_string())),
     }
+}
+
+/// Redacts the gateway's message: it may quote a URL with a password, and every user can read it.
+pub(super) fn refusal_text(ack: &wire::Acknowledgement) -> Option<String> {
+    if ack.refusal.is_empty() {
+        return None;
+    }
+    let text = without_secrets(&ack.refusal);
+    Some(text.chars().take(MAX_REFUSAL_CHARS).collect())
 }

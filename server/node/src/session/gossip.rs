@@ -113,13 +113,11 @@ impl LeaderConnector {
         hint
     }
 
-    /// Announces the withdrawal in gossip and drops the pending order, because the free version does not take part in the
-    /// cluster.
+    /// Announces the withdrawal in gossip, because the free version does not take part in the cluster.
     pub(super) async fn withdraw(&self, membership: Option<Membership>) {
         self.limiter.withdraw();
         let Some(membership) = membership else { return };
         self.status.update(|status| status.gossip = None);
-        self.applier.clear_pending_order();
         if let Some(membership) = membership.gossip() {
             membership
                 .gossip()
@@ -128,7 +126,7 @@ impl LeaderConnector {
                 .await;
         }
         tracing::warn!(
-            "left the cluster: the free version keeps serving the last good configuration, without updates or statistics; retrying the join automatically"
+            "left the cluster: the free version keeps serving, without rollouts or statistics; retrying the join automatically"
         );
     }
 }

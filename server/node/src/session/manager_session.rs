@@ -149,8 +149,6 @@ impl ManagerSession<'_> {
     ) -> Result<(), SessionEndReason> {
         match message {
             Inbound::Welcome(welcome) => self.handle_welcome(&welcome, state),
-            // The free version ignores orders, except those for the serving version.
-            Inbound::Desired(_) if !self.node.lease.check() => {}
             Inbound::Desired(desired) | Inbound::Serving(desired) => {
                 match NodeOrder::from_wire(&desired) {
                     Ok(order) => {

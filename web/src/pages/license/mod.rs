@@ -327,7 +327,7 @@ fn states_explanation(l: &License, expiring: bool) -> impl IntoView + use<> {
     let over = l.seats_used.saturating_sub(l.free_max_nodes);
     let free = if over > 0 {
         format!(
-            "{} stay managed; the rest keeps serving, without updates or statistics",
+            "{} stay managed; the rest keeps serving, without rollouts or statistics",
             format::nodes(l.free_max_nodes)
         )
     } else {

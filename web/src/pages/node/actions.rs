@@ -111,7 +111,7 @@ pub fn NodeActions(store: AppStore, page: NodePageState) -> impl IntoView {
         confirm(store, ConfirmPrompt {
             title: format!("Remove {name} from the fleet?"),
             consequences: vec![
-                ("Its seat is free immediately.".to_owned(), "The node keeps serving its current configuration, without updates or statistics.".to_owned()),
+                ("Its seat is free immediately.".to_owned(), "The node keeps serving, without rollouts or statistics.".to_owned()),
                 (String::new(), "If krakend-node is still running there, it rejoins as soon as a seat is free: stop it first.".to_owned()),
             ],
             required_input: Some(name.clone()),

@@ -33,15 +33,6 @@ impl TestFleet {
         let mut candidates = self.state.rollback_candidates(&fleet);
         candidates.next().map(|version| version.number)
     }
-
-    fn may_keep(&self, number: u64) -> bool {
-        let digest = self
-            .state
-            .version(&fleet(), number)
-            .expect("a version")
-            .digest;
-        self.state.may_keep_version(&fleet(), number, &digest)
-    }
 }
 
 #[test]
@@ -213,31 +204,6 @@ fn an_unreachable_canary_is_unconfirmed_only_if_it_had_not_applied_the_rollback(
         let unconfirmed = world.state.unconfirmed_rollbacks(&world.rollout()).len();
         assert_eq!(unconfirmed, usize::from(!has_applied));
     }
-}
-
-#[test]
-fn a_node_without_a_seat_keeps_its_version_until_the_fleet_goes_back() {
-    let mut world = TestFleet::new(1, None);
-    for content in [2, 3] {
-        world
-            .publish(content, RolloutOptions::default())
-            .expect("published");
-        world.acknowledge_all();
-    }
-    assert!((1..=3).all(|number| world.may_keep(number)));
-    assert!(!world.state.may_keep_version(&fleet(), 2, &Digest([9; 32])));
-    world.publish(1, rollback_to(1)).expect("rolled back");
-    assert!(!world.may_keep(2) && !world.may_keep(3) && world.may_keep(4));
-
-    world.run_healthy(130);
-    world.publish(5, staged()).expect("published");
-    assert!(!world.may_keep(5));
-    world.run_healthy(80);
-    assert!(world.may_keep(4) && world.may_keep(5));
-    world
-        .steer(RolloutAction::Abort)
-        .expect("it is still watched");
-    assert!(world.may_keep(4) && !world.may_keep(5));
 }
 
 #[test]

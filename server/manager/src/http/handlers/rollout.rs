@@ -1,8 +1,9 @@
 //! Reports the progress of a fleet's nodes in applying a version, and optionally waits for them.
 
+mod seatless;
+
 use std::{
     borrow::Cow,
-    cmp::Ordering,
     collections::BTreeSet,
     sync::Arc,
     time::{Duration, Instant},
@@ -55,7 +56,7 @@ pub struct RolloutQuery {
 
 /// Get the nodes' progress in applying a version
 ///
-/// Active and unreachable nodes are counted. A refusal contains the gateway's own error message.
+/// Active and unreachable nodes are counted, and nodes without a seat once the version is the fleet's. A refusal contains the gateway's own error message.
 #[utoipa::path(
     get,
     path = "/v1/fleets/{fleet}/rollout",
@@ -90,11 +91,9 @@ pub async fn show(
     let mut body = find_rollout(&initial_view)?;
     // Keep waiting for the version chosen at the start, even if a newer one is published meanwhile.
     let number = body.version;
+    body = with_outside_nodes(&api, &initial_view.state, &fleet, body).await;
     let Some(deadline) = deadline.filter(|_| body.state == api::RolloutState::InProgress) else {
-        return Ok(json_response(
-            &initial_view,
-            with_uncounted_nodes(&api, &fleet, body).await,
-        ));
+        return Ok(json_response(&initial_view, body));
     };
     let _permit = api.shared.blocking_reads.try_acquire().ok_or_else(|| {
         ApiError::new(
@@ -110,7 +109,10 @@ pub async fn show(
     drop(initial_view);
     while body.state == api::RolloutState::InProgress {
         let changed = api.watch.changed_after(&TOPICS, last_index);
-        let remaining = deadline.saturating_duration_since(Instant::now());
+        let mut remaining = deadline.saturating_duration_since(Instant::now());
+        if !body.waiting_for_seat.is_empty() {
+            remaining = remaining.min(SEATLESS_POLL_INTERVAL);
+        }
         tokio::select! {
             () = changed => {}
             () = tokio::time::sleep(remaining) => {}
@@ -122,6 +124,9 @@ pub async fn show(
         let version = view.state.version(&fleet, number);
         let Some(version) = version else { break };
         body = to_api_rollout(&view.state, version);
+        if body.state != api::RolloutState::InProgress {
+            body = with_outside_nodes(&api, &view.state, &fleet, body).await;
+        }
         last_index = view.applied_index;
         if Instant::now() >= deadline {
             break;
@@ -132,25 +137,20 @@ pub async fn show(
     let version = final_view.state.version(&fleet, number);
     if let Some(version) = version {
         body = to_api_rollout(&final_view.state, version);
+        body = with_outside_nodes(&api, &final_view.state, &fleet, body).await;
     }
-    Ok(json_response(
-        &final_view,
-        with_uncounted_nodes(&api, &fleet, body).await,
-    ))
+    Ok(json_response(&final_view, body))
 }
 
-/// Names the nodes that serve, or may serve, although the progress does not count them.
-async fn with_uncounted_nodes(
+/// Adds the nodes that serve, or may serve, without a seat: those that wait for one, and those that are cut off.
+async fn with_outside_nodes(
     api: &ApiContext,
+    state: &ClusterState,
     fleet: &FleetName,
     mut rollout: api::Rollout,
 ) -> api::Rollout {
-    let state = api.group.stale().state;
-    let now = clock::group_time_ms(&state);
-    let cut_off = api
-        .settings
-        .contact_loss()
-        .cut_off_nodes(&state, fleet, now);
+    let now = clock::group_time_ms(state);
+    let cut_off = api.settings.contact_loss().cut_off_nodes(state, fleet, now);
     for node in cut_off
         .into_keys()
         .filter_map(|node_id| state.node(node_id))
@@ -162,23 +162,13 @@ async fn with_uncounted_nodes(
     }
     rollout.cut_off.sort();
     let from_leader = peer_status::fetch_seat_waiters(&api.group).await;
-    for waiter in from_leader.unwrap_or_else(|| api.nodes.sessions.seat_waiters()) {
-        let serves = waiter.serves.filter(|it| it.0.as_str() == rollout.fleet);
-        let has_same_content = serves.as_ref().is_some_and(|(fleet, number)| {
-            let digest = api
-                .group
-                .inspect(|it| Some(it.version(fleet, *number)?.digest));
-            digest.is_some_and(|it| it.to_string() == rollout.digest)
-        });
-        match serves.map(|(_, version)| version.cmp(&rollout.version)) {
-            Some(Ordering::Less) if !has_same_content => rollout.waiting_for_seat.push(waiter.name),
-            Some(Ordering::Less | Ordering::Equal) => rollout.sent_without_seat.push(waiter.name),
-            _ => {}
-        }
-    }
+    let waiters = from_leader.unwrap_or_else(|| api.nodes.sessions.seat_waiters());
+    seatless::count_waiters(state, fleet, waiters, &mut rollout);
     rollout
 }
 
+/// The confirmation of a node without a seat changes no state, and so wakes no blocking read.
+const SEATLESS_POLL_INTERVAL: Duration = Duration::from_millis(500);
 const DEBOUNCE_DELAY: Duration = Duration::from_millis(20);
 
 /// Whether a node has applied a version, has refused it, or is still pending.
@@ -270,14 +260,7 @@ fn to_api_rollout(state: &ClusterState, version: &VersionRecord) -> api::Rollout
     let first = state.rollout_of(&version.fleet, version.number);
     let staged = first.and_then(|first| state.continued_rollout(&version.fleet, first.id).ok());
     let mut nodes: Vec<_> = node_statuses(state, version).map(node).collect();
-    nodes.sort_by(|a, b| {
-        let rank = |it: &api::NodeRollout| match it.state {
-            api::NodeRolloutState::Refused => 0,
-            api::NodeRolloutState::Pending => 1,
-            api::NodeRolloutState::Applied => 2,
-        };
-        (rank(a), &a.name).cmp(&(rank(b), &b.name))
-    });
+    sort_nodes(&mut nodes);
     api::Rollout {
         fleet: version.fleet.to_string(),
         version: version.number,
@@ -298,6 +281,15 @@ fn to_api_rollout(state: &ClusterState, version: &VersionRecord) -> api::Rollout
         sent_without_seat: Vec::new(),
         cut_off: Vec::new(),
     }
+}
+
+fn sort_nodes(nodes: &mut [api::NodeRollout]) {
+    let rank = |node: &api::NodeRollout| match node.state {
+        api::NodeRolloutState::Refused => 0,
+        api::NodeRolloutState::Pending => 1,
+        api::NodeRolloutState::Applied => 2,
+    };
+    nodes.sort_by(|a, b| (rank(a), &a.name).cmp(&(rank(b), &b.name)));
 }
 
 fn node((node, status): (&NodeRecord, NodeVersionStatus<'_>)) -> api::NodeRollout {
