@@ -26,8 +26,8 @@ pub mod tls;
 pub use convert::{FieldLengthError, digest_from, uuid_from};
 pub use lease::{LeaseClaims, LeaseError};
 pub use sample::{
-    MAX_INPUTS_BYTES, MAX_SAMPLE_BYTES, SampleError, decode_inputs, decode_sample,
-    decode_served_sample, encode_inputs, encode_sample, encode_served_sample,
+    MAX_INPUTS_BYTES, MAX_SAMPLE_BYTES, SampleError, ServedSample, decode_inputs, decode_sample,
+    decode_served_sample, encode_inputs, encode_sample, encode_sample_usage, encode_served_sample,
 };
 pub use statistics_parts::StatisticsAssembler;
 pub use upload_delay::{MAX_UPLOAD_DELAY, time_until_upload};

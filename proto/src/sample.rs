@@ -2,6 +2,9 @@
 
 use krakend_domain::InputReport;
 use krakend_domain::StatisticsSample;
+use prost::Message;
+
+use crate::node::{AccessReport, ApiKeyUsage};
 
 /// The format version. An encoded sample is this byte followed by postcard data.
 const FORMAT: u8 = 1;
@@ -22,6 +25,16 @@ pub enum SampleError {
     Malformed(String),
 }
 
+/// A sample, with what follows it in its encoding.
+#[derive(Debug)]
+pub struct ServedSample {
+    pub sample: StatisticsSample,
+    /// The generation that was served throughout the sample.
+    pub generation: Option<u64>,
+    /// The requests with API keys since the previous sample.
+    pub usage: Vec<ApiKeyUsage>,
+}
+
 /// Encodes a sample for the wire and for the node's spool.
 pub fn encode_sample(sample: &StatisticsSample) -> Vec<u8> {
     let mut out = vec![FORMAT];
@@ -39,13 +52,22 @@ pub fn encode_served_sample(sample: &StatisticsSample, generation: u64) -> Vec<u
     out
 }
 
-/// Decodes the output of [`encode_sample`].
-pub fn decode_sample(bytes: &[u8]) -> Result<StatisticsSample, SampleError> {
-    decode_served_sample(bytes).map(|(sample, _)| sample)
+/// Encodes usage to follow the output of [`encode_served_sample`]. Managers of release 0.4 ignore it.
+pub fn encode_sample_usage(usage: Vec<ApiKeyUsage>) -> Vec<u8> {
+    let report = AccessReport {
+        usage,
+        ..AccessReport::default()
+    };
+    report.encode_to_vec()
 }
 
-/// Decodes a sample and, if present, the generation that was served during it.
-pub fn decode_served_sample(bytes: &[u8]) -> Result<(StatisticsSample, Option<u64>), SampleError> {
+/// Decodes the output of [`encode_sample`].
+pub fn decode_sample(bytes: &[u8]) -> Result<StatisticsSample, SampleError> {
+    decode_served_sample(bytes).map(|served| served.sample)
+}
+
+/// Decodes a sample and, if present, its generation and usage.
+pub fn decode_served_sample(bytes: &[u8]) -> Result<ServedSample, SampleError> {
     if bytes.len() > MAX_SAMPLE_BYTES {
         return Err(SampleError::TooLong(bytes.len()));
     }
@@ -53,7 +75,13 @@ pub fn decode_served_sample(bytes: &[u8]) -> Result<(StatisticsSample, Option<u6
         Some((&FORMAT, rest)) => {
             let (sample, rest) = postcard::take_from_bytes(rest)
                 .map_err(|error| SampleError::Malformed(error.to_string()))?;
-            Ok((sample, rest.first_chunk().copied().map(u64::from_le_bytes)))
+            let report = AccessReport::decode(rest.get(size_of::<u64>()..).unwrap_or_default())
+                .map_err(|error| SampleError::Malformed(error.to_string()))?;
+            Ok(ServedSample {
+                sample,
+                generation: rest.first_chunk().copied().map(u64::from_le_bytes),
+                usage: report.usage,
+            })
         }
         Some((&other, _)) => Err(SampleError::Newer(other)),
         None => Err(SampleError::Malformed("it is empty".into())),

@@ -169,6 +169,21 @@ async fn a_change_reaches_every_node_and_holds_without_managers() -> Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn usage_outlasts_the_restart_of_nodes_without_a_manager() -> Result<()> {
+    let mut fleet = start_fleet().await?;
+    let key = new_key(&fleet.group, "create acme --roles gold")?;
+    fleet.group.kill(0).await?;
+    assert_all_respond(&fleet.pool, ("/users/1", &key), 200).await?;
+    fleet.pool.terminate(0).await?;
+    fleet.group.restart(0)?;
+    fleet.pool.restart(0).await?;
+    fleet.pool.wait_until_joined(TIMEOUT).await?;
+    wait_for_output(&fleet, "api-keys list --output json", "\"requests\": 3,")
+        .await
+        .map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_key_in_use_is_announced_before_it_expires_and_named_afterwards() -> Result<()> {
     let fleet = start_fleet().await?;
     new_key(&fleet.group, "create idle --roles gold --ttl 45s")?;

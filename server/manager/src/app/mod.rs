@@ -318,6 +318,7 @@ async fn wait_for_exit(
 
 async fn shut_down(app: ManagerApp, mut tasks: JoinSet<anyhow::Result<()>>) {
     tracing::info!("stopping: handing leadership over first if this manager leads");
+    let _usage_intake = control::write_final_usage(&app.nodes).await;
     // A hung disk must not prevent the process from exiting.
     let closed = tokio::time::timeout(GROUP_SHUTDOWN_TIMEOUT, app.group.shutdown()).await;
     if closed.is_err() {

@@ -8,6 +8,7 @@ use std::{
 
 use krakend_domain::{ACCESS_LEVEL, AccessChange, ClusterState, Command, FleetName, GatewayKind};
 use krakend_raft::ProposeError;
+use tokio::sync::RwLockWriteGuard;
 
 use crate::{
     clock,
@@ -16,11 +17,12 @@ use crate::{
 };
 
 const INTERVAL: Duration = Duration::from_secs(2);
+/// How long a stopping manager tries to write the usage that it has acknowledged.
+const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs until the manager stops.
 pub async fn maintain_access(context: Arc<NodeServiceContext>) -> anyhow::Result<()> {
     let mut needing = BTreeMap::new();
-    let mut unwritten = VecDeque::new();
     loop {
         tokio::select! {
             () = tokio::time::sleep(INTERVAL) => {}
@@ -28,12 +30,7 @@ pub async fn maintain_access(context: Arc<NodeServiceContext>) -> anyhow::Result
         }
         let view = context.group.stale();
         expire_confirmations(&context, &view.state, clock::group_time_ms(&view.state));
-        if unwritten.is_empty() {
-            let now = clock::group_time_ms(&view.state);
-            unwritten.extend(context.sessions.access.take_usage(&view.state, now));
-        }
         if view.state.meta().feature_level < ACCESS_LEVEL {
-            unwritten.clear();
             continue;
         }
         let mut commands = Vec::new();
@@ -53,9 +50,35 @@ pub async fn maintain_access(context: Arc<NodeServiceContext>) -> anyhow::Result
                 break;
             }
         }
-        // A former leader forwards what it has collected.
-        write_usage(&mut unwritten, |command| propose(&context.group, command)).await;
+        write_next_usage(&context).await;
     }
+}
+
+/// Writes the usage that nodes have deleted from their spools, before the manager stops. No further
+/// usage is accepted while the returned guard lives.
+pub async fn write_final_usage(context: &NodeServiceContext) -> Option<RwLockWriteGuard<'_, ()>> {
+    let writing = async {
+        let intake = context.sessions.access.usage_intake.write().await;
+        while write_next_usage(context).await {}
+        intake
+    };
+    tokio::time::timeout(FINAL_WRITE_TIMEOUT, writing)
+        .await
+        .ok()
+}
+
+/// Writes one batch of each fleet, and returns whether that made progress. A former leader forwards
+/// what it has collected.
+async fn write_next_usage(context: &NodeServiceContext) -> bool {
+    let reports = &context.sessions.access;
+    let mut unwritten = reports.unwritten_usage.lock().await;
+    if unwritten.is_empty() {
+        let state = context.group.stale().state;
+        unwritten.extend(reports.take_usage(&state, clock::group_time_ms(&state)));
+    }
+    let before = unwritten.len();
+    write_usage(&mut unwritten, |command| propose(&context.group, command)).await;
+    unwritten.len() < before
 }
 
 /// Leaves in `unwritten` what can be tried again without being counted twice.

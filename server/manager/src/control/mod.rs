@@ -47,7 +47,7 @@ use node_observer::NodeObserver;
 use pruning::VersionPruner;
 use seeds::GossipSeeder;
 
-pub use access::maintain_access;
+pub use access::{maintain_access, write_final_usage};
 pub use catalog::maintain_catalogs;
 pub use change_queue::drive_change_queues;
 pub use incidents::record_incidents;

@@ -1,6 +1,6 @@
 //! What nodes report to the leader about keys, revocations and limits. It changes too fast for the log, and is kept in memory.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
 use krakend_domain::{
     AccessChange, AccessCommand, AccessList, CATALOG_LEVEL, ClusterState, Command, FleetName,
@@ -10,8 +10,11 @@ use krakend_proto::node as wire;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::{
-    NodeServiceContext, limited_clients::LimitedClientTable, pending_usage::PendingUsage,
+    NodeServiceContext,
+    limited_clients::LimitedClientTable,
+    pending_usage::PendingUsage,
     session::sanitize,
+    usage_cursors::{SampleUpload, UsageCursors},
 };
 use crate::{clock, propose::propose};
 
@@ -34,6 +37,18 @@ pub struct AccessReports {
     fleets: Mutex<BTreeMap<FleetName, FleetReports>>,
     /// All nodes report the same lost restrictions, and only the first report needs a log entry.
     recovering: tokio::sync::Mutex<()>,
+    pub(super) usage_cursors: Mutex<UsageCursors>,
+    /// Shared from the proposal of samples until their usage is counted. A stopping manager takes it
+    /// exclusively, so that it acknowledges no usage after its last write.
+    pub usage_intake: tokio::sync::RwLock<()>,
+    /// The usage that was taken for the log, and is not in it yet.
+    pub unwritten_usage: tokio::sync::Mutex<VecDeque<Command>>,
+}
+
+/// The usage that came with one statistics sample.
+pub(super) struct SampleUsage {
+    pub seq: u64,
+    pub usage: Vec<wire::ApiKeyUsage>,
 }
 
 #[derive(Default)]
@@ -80,6 +95,34 @@ impl AccessReports {
         self.fleets.lock()
     }
 
+    /// Adds the usage of committed samples, unless it was added before.
+    pub(super) fn add_sample_usage(
+        &self,
+        state: &ClusterState,
+        upload: SampleUpload,
+        samples: Vec<SampleUsage>,
+    ) {
+        let Some(node) = state.node(upload.node_id) else {
+            return;
+        };
+        for SampleUsage { seq, usage } in samples {
+            if !self.usage_cursors.lock().advance(upload, seq) {
+                continue;
+            }
+            let report = wire::AccessReport {
+                usage,
+                names_endpoints: true,
+                ..wire::AccessReport::default()
+            };
+            let list = state.access_list(&node.fleet);
+            let mut fleets = self.fleets();
+            let reports = fleets.entry(node.fleet.clone()).or_default();
+            reports
+                .usage
+                .add(&list, &report, clock::group_time_ms(state));
+        }
+    }
+
     /// Takes one batch of usage of each fleet, which bounds the rate of the log.
     pub fn take_usage(&self, state: &ClusterState, now: Millis) -> Vec<Command> {
         let mut fleets = self.fleets();
@@ -117,6 +160,12 @@ pub fn access_command(fleet: &FleetName, change: AccessChange, by: String) -> Co
 
 /// Forgets the nodes that vanished long ago.
 pub fn expire_confirmations(context: &NodeServiceContext, state: &ClusterState, now: Millis) {
+    context
+        .sessions
+        .access
+        .usage_cursors
+        .lock()
+        .retain_known_nodes(state);
     let waiters: HashSet<_> = context.sessions.seatless().keys().copied().collect();
     context.sessions.access.confirmed.lock().retain(|id, it| {
         if waiters.contains(id)

@@ -41,6 +41,7 @@ mod state_sender;
 mod statistics;
 mod trials;
 mod upload_schedule;
+mod usage_cursors;
 
 use std::{
     sync::Arc,

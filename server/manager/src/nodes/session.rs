@@ -164,6 +164,7 @@ async fn run_session(
         relayed_by: identity.relayed_by.unwrap_or_default(),
         leader: context.settings.manager_node().node_address,
         accepts_statistics_parts: true,
+        counts_sample_usage: true,
     };
     send_message(out, OutgoingMessage::Welcome(welcome)).await?;
     record_certificate(context, node_id, identity.certificate).await?;

@@ -1,6 +1,9 @@
 //! Commits the statistics that a node reports to the replicated state.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use krakend_domain::{
     BUDGET_LEVEL, Command, CommandOutput, CompactSample, LiveSample, NodeId, ReportedSample,
@@ -10,12 +13,15 @@ use krakend_proto::{
     StatisticsAssembler, decode_inputs, decode_served_sample, node as wire,
     node::manager_message::Message as OutgoingMessage, uuid_from,
 };
-use krakend_raft::ProposeError;
+use krakend_raft::{AppliedProposal, ProposeError};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
-use super::NodeServiceContext;
-use crate::{clock, propose::propose};
+use super::{NodeServiceContext, access_reports::SampleUsage, usage_cursors::SampleUpload};
+use crate::{
+    clock,
+    propose::{PROPOSE_TIMEOUT, propose},
+};
 
 const MAX_SAMPLES: usize = 256;
 
@@ -128,11 +134,18 @@ async fn record(
     let bytes = batch.samples.iter().map(|sample| sample.len()).sum();
     let _permit = context.sessions.statistics_limiter.acquire(bytes).await;
     let (mut samples, mut generations) = (Vec::new(), Vec::new());
+    let mut usage = Vec::new();
     for bytes in batch.samples.iter().take(MAX_SAMPLES) {
-        let (sample, generation) = decode_served_sample(bytes)
+        let served = decode_served_sample(bytes)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        samples.push(sample);
-        generations.push(generation);
+        if !served.usage.is_empty() {
+            usage.push(SampleUsage {
+                seq: served.sample.seq,
+                usage: served.usage,
+            });
+        }
+        samples.push(served.sample);
+        generations.push(served.generation);
     }
     let stream = SampleStreamId(stream);
     let live: Vec<LiveSample> = samples.iter().map(LiveSample::from_sample).collect();
@@ -152,7 +165,12 @@ async fn record(
             samples,
         }
     };
-    match propose(&context.group, command).await {
+    let upload = SampleUpload {
+        node_id,
+        stream,
+        term: context.group.leadership().borrow().term,
+    };
+    match propose_with_usage(context, upload, command, usage).await {
         Ok(proposed) => {
             let state = context.group.stale().state;
             if let Some(node) = state.node(node_id) {
@@ -178,4 +196,27 @@ async fn record(
         Err(ProposeError::ReadOnly { .. }) => Ok(None),
         Err(error) => Err(Status::unavailable(error.to_string())),
     }
+}
+
+/// Proposes samples, and counts their usage once they are committed. Such a proposal is never
+/// forwarded, because the next leader counts whatever is committed in its term.
+async fn propose_with_usage(
+    context: &NodeServiceContext,
+    upload: SampleUpload,
+    command: Command,
+    usage: Vec<SampleUsage>,
+) -> Result<AppliedProposal, ProposeError> {
+    let group = &context.group;
+    if usage.is_empty() {
+        return propose(group, command).await;
+    }
+    let reports = &context.sessions.access;
+    let _intake = reports.usage_intake.read().await;
+    group.inspect(|state| reports.usage_cursors.lock().begin(upload, state));
+    let deadline = Instant::now() + PROPOSE_TIMEOUT;
+    let proposed = group
+        .propose_as_leader(upload.term, command, deadline)
+        .await?;
+    reports.add_sample_usage(&group.stale().state, upload, usage);
+    Ok(proposed)
 }

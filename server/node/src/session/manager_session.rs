@@ -118,6 +118,8 @@ impl ManagerSession<'_> {
                 }
             }
             if state.awaits_seat && self.is_leaving() {
+                self.flush_reports(&state)?;
+                close_gracefully(state, incoming).await;
                 return Err(SessionEndReason::no_seat());
             }
             // Before reconnecting, reply to open requests, such as a restart onto another KrakenD release. Each of them holds a
@@ -172,6 +174,7 @@ impl ManagerSession<'_> {
                         "the manager did not take the statistics".into(),
                     ));
                 }
+                self.send_unread_usage(state)?;
             }
             Inbound::Redirect(redirect) => {
                 return Err(SessionEndReason::Redirect {
@@ -180,6 +183,7 @@ impl ManagerSession<'_> {
                 });
             }
             Inbound::Refused(refused) => {
+                self.node.spool.set_seatless(refused.code == "no-seat");
                 return Err(SessionEndReason::Rejected {
                     code: refused.code,
                     message: refused.message,
@@ -189,6 +193,7 @@ impl ManagerSession<'_> {
             Inbound::Trust(trust) => self.on_trust(&trust, state),
             Inbound::Heartbeat(heartbeat) => {
                 state.awaits_seat = state.term.is_none();
+                self.node.spool.set_seatless(state.awaits_seat);
                 state.upload_delay_ms = heartbeat.upload_delay_ms;
             }
             Inbound::Drain(drain) => self.node.operations.apply_drain(&drain),
@@ -248,6 +253,8 @@ impl ManagerSession<'_> {
     fn handle_welcome(&mut self, welcome: &wire::Welcome, state: &mut SessionState) {
         (state.term, state.confirmed_access) = (Some(welcome.term), None);
         state.accepts_statistics_parts = welcome.accepts_statistics_parts;
+        state.counts_sample_usage = welcome.counts_sample_usage;
+        self.node.spool.set_seatless(false);
         self.node.spool.inputs.lock().begin_session();
         self.node.store.clear_copied_flag();
         self.selector.update_managers(&welcome.managers);
@@ -365,6 +372,9 @@ impl ManagerSession<'_> {
             return Ok(());
         };
         state.in_flight = Some((batch.stream, batch.through_seq));
+        if !state.counts_sample_usage {
+            state.unread_usage = access::batch_usage(&batch);
+        }
         let inputs = self.node.spool.inputs.lock().take_due(Instant::now());
         let batch = wire::StatisticsBatch {
             inputs: encode_inputs(&inputs).into(),
@@ -397,7 +407,7 @@ impl ManagerSession<'_> {
         let since = *state.leaving_since.get_or_insert_with(Instant::now);
         let done = *self.node.spool.pending().borrow() == 0;
         if done || since.elapsed() > STATISTICS_TIMEOUT {
-            self.flush_usage(state)?;
+            self.flush_reports(state)?;
             state.goodbye_at = Some(Instant::now());
             self.node.sent_goodbye.store(true, Ordering::Relaxed);
             let request_samples = request_samples::archive(self.node.runtime.sampler()).into();

@@ -35,6 +35,9 @@ pub(super) struct SessionState {
     /// From the leader's latest heartbeat.
     pub(super) upload_delay_ms: u32,
     pub(super) accepts_statistics_parts: bool,
+    pub(super) counts_sample_usage: bool,
+    /// The usage in the batch in flight, if the leader is of release 0.4 and does not read it there.
+    pub(super) unread_usage: Vec<wire::ApiKeyUsage>,
     pub(super) renewing: Option<JoinHandle<()>>,
     pub(super) leaving_since: Option<Instant>,
     pub(super) goodbye_at: Option<Instant>,
@@ -67,6 +70,8 @@ impl SessionState {
             in_flight: None,
             upload_delay_ms: 0,
             accepts_statistics_parts: false,
+            counts_sample_usage: false,
+            unread_usage: Vec::new(),
             renewing: None,
             leaving_since: None,
             goodbye_at: None,

@@ -4,10 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use krakend_domain::{Millis, StatisticsSample, WINDOW_MS};
+use krakend_proto::{encode_sample_usage, node::ApiKeyUsage};
 use tokio::sync::Mutex;
 use uuid::Uuid;
 
 use super::boundary::{interval, next_boundary};
+use super::key_usage::{MAX_FINAL_USAGE_PARTS, take_usage};
 use super::{CrashCounter, SampleSpool, TrafficTotals, convert, size_limit};
 use crate::applier::{OrderApplier, StablePeriodId};
 use crate::clock;
@@ -109,14 +111,42 @@ impl StatisticsSampler {
         }
     }
 
-    /// Takes the last sample of a clean stop, after the gateway has stopped.
+    /// Takes the last sample of a clean stop, after the gateway has stopped. Usage that does not fit
+    /// into it follows in further samples.
     pub async fn finish(&self) {
-        self.sample().await;
+        for part in 0..MAX_FINAL_USAGE_PARTS {
+            let usage = self.take_usage();
+            if part > 0 && usage.is_empty() {
+                break;
+            }
+            self.sample_with(|| usage).await;
+        }
         self.state.lock().await.crashes.end_run();
     }
 
     /// Takes a sample of the counts since the previous one.
     pub async fn sample(&self) {
+        // The gateway sums usage, whereas each sample repeats the keys. In a long outage they would
+        // push the oldest samples out of the spool.
+        let usage = || {
+            if self.spool.is_half_full() {
+                return Vec::new();
+            }
+            self.take_usage()
+        };
+        self.sample_with(usage).await;
+    }
+
+    /// Leaves the usage to the session if no leader would accept the sample.
+    fn take_usage(&self) -> Vec<ApiKeyUsage> {
+        if self.spool.is_seatless() || !(self.should_spool)() {
+            return Vec::new();
+        }
+        take_usage(self.runtime.access())
+    }
+
+    /// Calls `usage` after the last await, so that a cancellation loses none.
+    async fn sample_with(&self, usage: impl FnOnce() -> Vec<ApiKeyUsage>) {
         let mut state = self.state.lock().await;
         let stable_at_start =
             std::mem::replace(&mut state.stable, self.applier.stable_generation());
@@ -151,14 +181,15 @@ impl StatisticsSampler {
             return;
         }
         self.spool.inputs.lock().add(inputs);
-        let summed = size_limit::fit(&mut sample);
+        let usage = encode_sample_usage(usage());
+        let summed = size_limit::fit(&mut sample, usage.len());
         if summed > 0 {
             tracing::debug!(
                 "sample {} is too large: its {summed} least busy series count as (other)",
                 sample.seq
             );
         }
-        match self.spool.put(state.stream, &sample, generation) {
+        match self.spool.put(state.stream, &sample, generation, &usage) {
             Ok(()) => state.crashes.mark_reported(),
             Err(error) => tracing::error!("statistics sample {} is lost: {error}", sample.seq),
         }

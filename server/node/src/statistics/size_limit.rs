@@ -8,11 +8,13 @@ use krakend_domain::{
 };
 use krakend_proto::{MAX_SAMPLE_BYTES, encode_served_sample};
 
-/// Returns how many series have lost their own row.
-pub fn fit(sample: &mut StatisticsSample) -> usize {
+/// Leaves room for `usage_bytes` after the sample. Returns how many series have lost their own row.
+pub fn fit(sample: &mut StatisticsSample, usage_bytes: usize) -> usize {
     let count = |sample: &StatisticsSample| sample.endpoints.len() + sample.backends.len();
     let before = count(sample);
-    while encode_served_sample(sample, 0).len() > MAX_SAMPLE_BYTES && count(sample) > 2 {
+    while encode_served_sample(sample, 0).len() + usage_bytes > MAX_SAMPLE_BYTES
+        && count(sample) > 2
+    {
         // Both kinds get the same number of rows, so that many backends do not displace a few endpoints.
         let rows = sample.endpoints.len().max(sample.backends.len()) * 4 / 5;
         retain_busiest_endpoints(&mut sample.endpoints, rows.max(1));
@@ -104,15 +106,15 @@ mod tests {
 
     #[test]
     fn four_thousand_busy_endpoints_fit_with_their_backends() {
-        assert_eq!(fit(&mut sample(4_000)), 0);
+        assert_eq!(fit(&mut sample(4_000), 0), 0);
     }
 
     #[test]
     fn the_least_busy_are_summed_and_no_request_is_lost() {
         let mut sample = sample(10_000);
         let requests = sample.summary().requests;
-        assert!(fit(&mut sample) > 0);
-        assert!(encode_served_sample(&sample, 0).len() <= MAX_SAMPLE_BYTES);
+        assert!(fit(&mut sample, MAX_SAMPLE_BYTES / 2) > 0);
+        assert!(encode_served_sample(&sample, 0).len() <= MAX_SAMPLE_BYTES / 2);
         assert_eq!(sample.summary().requests, requests);
         assert_eq!(
             sample

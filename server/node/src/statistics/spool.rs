@@ -9,7 +9,7 @@ mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use krakend_domain::StatisticsSample;
 use krakend_proto::encode_served_sample;
@@ -58,6 +58,8 @@ pub struct SampleSpool {
     /// The number of spooled samples. Like `bytes`, it can be read without blocking on the disk.
     pending: watch::Sender<usize>,
     bytes: AtomicU64,
+    /// Whether the leader has denied the node a seat, and so accepts no samples from it.
+    is_seatless: AtomicBool,
     /// These counts accompany the samples, and are not written to disk.
     pub(crate) inputs: Mutex<InputReporter>,
 }
@@ -78,6 +80,7 @@ impl SampleSpool {
             unwritten: Mutex::default(),
             pending: watch::Sender::new(0),
             bytes: AtomicU64::new(0),
+            is_seatless: AtomicBool::new(false),
             inputs: Mutex::default(),
         }
     }
@@ -96,6 +99,19 @@ impl SampleSpool {
         self.bytes.load(Ordering::Relaxed)
     }
 
+    /// Whether the spool is filling up, as during a long outage.
+    pub fn is_half_full(&self) -> bool {
+        self.bytes() >= self.max_bytes / 2
+    }
+
+    pub fn is_seatless(&self) -> bool {
+        self.is_seatless.load(Ordering::Relaxed)
+    }
+
+    pub fn set_seatless(&self, is_seatless: bool) {
+        self.is_seatless.store(is_seatless, Ordering::Relaxed);
+    }
+
     /// Returns how many samples were lost in this run, because they were damaged or evicted.
     pub fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
@@ -107,14 +123,17 @@ impl SampleSpool {
     }
 
     /// Stores a sample, and returns after it is on disk or, failing that, in memory. `generation` is the one that was served throughout the sample, or 0.
+    /// `usage` is the output of [`krakend_proto::encode_sample_usage`].
     pub fn put(
         &self,
         stream: Uuid,
         sample: &StatisticsSample,
         generation: u64,
+        usage: &[u8],
     ) -> Result<(), SpoolError> {
         let stream_dir = self.directory.join(stream.to_string());
-        let body = encode_served_sample(sample, generation);
+        let mut body = encode_served_sample(sample, generation);
+        body.extend(usage);
         let write = || {
             disk::create_private_dir(&stream_dir)?;
             file::write(&stream_dir, sample.seq, &body)

@@ -258,7 +258,7 @@ async fn a_sample_names_a_generation_only_when_that_order_alone_served_throughou
         sampler.sample().await;
         let samples = spool.next_batch().expect("a batch").samples;
         let newest = decode_served_sample(samples.last().expect("a sample"));
-        newest.expect("read").1.expect("a generation")
+        newest.expect("read").generation.expect("a generation")
     };
     assert_eq!(
         [sample_generation().await, sample_generation().await],

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use krakend_gateway::KeyUsage;
 use krakend_gateway::samples::SampleDetail;
+use krakend_proto::decode_served_sample;
 use krakend_proto::node as wire;
 use krakend_proto::node::node_message::Message as Outbound;
 
@@ -11,11 +11,9 @@ use super::ManagerSession;
 use crate::disk::run_blocking;
 use crate::session::SessionEndReason;
 use crate::session::state::SessionState;
+use crate::statistics::{MAX_FINAL_USAGE_PARTS, SampleBatch, take_usage};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
-const MAX_USAGE_BYTES: usize = 900_000;
-/// A node that stops sends up to this many reports at once.
-const MAX_FINAL_REPORTS: usize = 8;
 
 impl ManagerSession<'_> {
     /// The gateway has the changes when this returns, and so before it gets a version that the manager sends after them.
@@ -51,18 +49,27 @@ impl ManagerSession<'_> {
         let mut report = wire::AccessReport::default();
         if is_due {
             state.access_reported = Instant::now();
-            report = self.take_usage();
+            report = self.take_report();
         }
         report.retained = self.node.access.retained();
         self.send_access_report(report, state)
     }
 
-    /// Reports the remaining usage before the node stops.
-    pub(super) fn flush_usage(&self, state: &SessionState) -> Result<(), SessionEndReason> {
-        for _ in 0..MAX_FINAL_REPORTS {
-            self.send_access_report(self.take_usage(), state)?;
+    /// Reports the remaining counts before the node stops.
+    pub(super) fn flush_reports(&self, state: &SessionState) -> Result<(), SessionEndReason> {
+        for _ in 0..MAX_FINAL_USAGE_PARTS {
+            self.send_access_report(self.take_report(), state)?;
         }
         Ok(())
+    }
+
+    /// Reports the usage of an acknowledged batch to a leader that has not read it from the samples.
+    pub(super) fn send_unread_usage(
+        &self,
+        state: &mut SessionState,
+    ) -> Result<(), SessionEndReason> {
+        let usage = std::mem::take(&mut state.unread_usage);
+        self.send_access_report(usage_report(usage), state)
     }
 
     fn send_access_report(
@@ -76,9 +83,13 @@ impl ManagerSession<'_> {
         state.send(Outbound::AccessReport(report))
     }
 
-    fn take_usage(&self) -> wire::AccessReport {
+    /// Has the usage only on a node without a seat, which uploads no samples.
+    fn take_report(&self) -> wire::AccessReport {
         let runtime = &self.node.runtime;
-        let usage = runtime.access().take_usage(MAX_USAGE_BYTES);
+        let mut usage = Vec::new();
+        if self.node.spool.is_seatless() {
+            usage = take_usage(runtime.access());
+        }
         let shows_clients = self.node.settings.request_samples.detail == SampleDetail::Full;
         let limited = runtime.limiter().limited.take().into_iter();
         let limited = limited.map(|it| wire::LimitedClient {
@@ -92,26 +103,22 @@ impl ManagerSession<'_> {
             requests: it.requests,
         });
         wire::AccessReport {
-            names_endpoints: !usage.is_empty(),
-            usage: usage.into_iter().map(usage_to_wire).collect(),
             limited: limited.collect(),
-            retained: Vec::new(),
+            ..usage_report(usage)
         }
     }
 }
 
-fn usage_to_wire(usage: KeyUsage) -> wire::ApiKeyUsage {
-    let mut reported = wire::ApiKeyUsage {
-        digest: usage.digest.map(Vec::from).unwrap_or_default().into(),
-        requests: usage.requests,
-        errors: usage.errors,
-        rejections: usage.rejections,
-        last_used_ms: usage.last_used_ms,
-        ..wire::ApiKeyUsage::default()
-    };
-    if let Some(endpoint) = usage.endpoint {
-        reported.method.clone_from(&endpoint.method);
-        reported.path.clone_from(&endpoint.path);
+pub(super) fn batch_usage(batch: &SampleBatch) -> Vec<wire::ApiKeyUsage> {
+    let samples = batch.samples.iter();
+    let samples = samples.filter_map(|bytes| decode_served_sample(bytes).ok());
+    samples.flat_map(|sample| sample.usage).collect()
+}
+
+fn usage_report(usage: Vec<wire::ApiKeyUsage>) -> wire::AccessReport {
+    wire::AccessReport {
+        names_endpoints: !usage.is_empty(),
+        usage,
+        ..wire::AccessReport::default()
     }
-    reported
 }

@@ -27,7 +27,7 @@ fn open(directory: &Path) -> SampleSpool {
 
 fn put(spool: &SampleSpool, stream: u128, seq: u64, start_ms: u64) {
     spool
-        .put(Uuid::from_u128(stream), &sample(seq, start_ms), 0)
+        .put(Uuid::from_u128(stream), &sample(seq, start_ms), 0, &[])
         .expect("kept");
 }
 
