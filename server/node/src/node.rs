@@ -127,6 +127,10 @@ async fn run_with_notifier(
         applier.clone(),
         local.clone(),
     )?);
+    // A manager sends the list before any version, so a node with a version has had one.
+    if has_managers && !access.has_list() && store.last_good()?.is_some() {
+        operations.await_access_list(access.clone());
+    }
     if let Some(listen) = settings.agent_check {
         operations::serve_agent_checks(listen, runtime.clone()).await?;
     }

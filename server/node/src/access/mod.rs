@@ -28,6 +28,8 @@ pub struct NodeAccess {
     path: PathBuf,
     state: DiskMutex<AccessState>,
     changed: Notify,
+    /// Notified whenever a manager shows that it can send the list.
+    manager_contact: Notify,
     saved: watch::Sender<wire::AccessCursor>,
 }
 
@@ -63,6 +65,7 @@ impl NodeAccess {
             store,
             path,
             changed: Notify::new(),
+            manager_contact: Notify::new(),
             saved: watch::Sender::new(cursor_to_wire(&replica.cursor)),
             state: DiskMutex::new(AccessState {
                 replica,
@@ -75,6 +78,26 @@ impl NodeAccess {
     /// The state that the gateway enforces.
     pub fn cursor(&self) -> wire::AccessCursor {
         cursor_to_wire(&self.state.lock().replica.cursor)
+    }
+
+    /// Whether the gateway has a whole list, from the file or from a manager.
+    pub fn has_list(&self) -> bool {
+        !self.state.lock().replica.cursor.fleet.is_empty()
+    }
+
+    pub fn record_manager_contact(&self) {
+        self.manager_contact.notify_one();
+    }
+
+    /// Returns true once there is a list, and false once no manager has been in contact for `timeout`.
+    pub async fn wait_for_list(&self, timeout: Duration) -> bool {
+        while !self.has_list() {
+            let contact = self.manager_contact.notified();
+            if tokio::time::timeout(timeout, contact).await.is_err() {
+                return false;
+            }
+        }
+        true
     }
 
     /// Subscribes to the state that is on disk.
@@ -113,6 +136,7 @@ impl NodeAccess {
         self.store.notify_streams();
         state.unsaved.extend(changes.stored);
         self.changed.notify_one();
+        self.record_manager_contact();
     }
 
     /// Some of the restrictions that a restore has lost, for the group to adopt.
@@ -229,5 +253,41 @@ fn withdraw(store: &AccessStore, entry: &AccessEntry) {
     match &entry.subject {
         AccessSubject::ApiKey { .. } => store.remove_key(&entry.digest.0),
         AccessSubject::Revocation { claim, value } => store.set_revocation(claim, value, None),
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use std::path::Path;
+
+    use super::replica::tests::update;
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_millis(50);
+
+    pub(crate) fn save_empty_list(path: &Path) {
+        let access = NodeAccess::open(path.into(), Arc::default());
+        access.apply(update(1, 1, true, Vec::new()), None);
+        access.save().expect("saved");
+    }
+
+    #[tokio::test]
+    async fn a_lost_list_is_awaited_for_as_long_as_a_manager_is_in_contact() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("access-list");
+        std::fs::write(&path, "damaged").expect("written");
+        let access = NodeAccess::open(path, Arc::default());
+        assert!(!access.wait_for_list(TIMEOUT).await);
+        let slow_manager = async {
+            // Each contact is recorded before the waiter is polled again, however slow the machine is.
+            let started = std::time::Instant::now();
+            while started.elapsed() < TIMEOUT * 3 {
+                access.record_manager_contact();
+                tokio::task::yield_now().await;
+            }
+            access.apply(update(1, 1, true, Vec::new()), None);
+        };
+        let ((), has_list) = tokio::join!(biased; slow_manager, access.wait_for_list(TIMEOUT));
+        assert!(has_list);
     }
 }

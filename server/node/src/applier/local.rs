@@ -27,7 +27,7 @@ impl OrderApplier {
                 needs_fleet |= name == "auth/validator" || is_fleet_wide(name);
             },
         );
-        needs_fleet && self.access.cursor().fleet.is_empty()
+        needs_fleet && !self.access.has_list()
     }
 
     /// # Errors

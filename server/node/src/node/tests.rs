@@ -68,6 +68,7 @@ fn prepare_data_dir(directory: &Path) {
         engine: None,
     };
     store.set_last_good(&good).expect("written");
+    crate::access::tests::save_empty_list(&store.path("access-list"));
 }
 
 struct TestNode {
@@ -223,6 +224,19 @@ fn a_start_syncs_the_data_directory_before_it_writes_or_contacts_a_manager() {
     node.wait_for_notification("READY=1");
     block_until("the start waits", || !disk.blocked_files().is_empty());
     assert_eq!(disk.blocked_files(), [dir.path()]);
+}
+
+#[test]
+fn a_node_with_a_damaged_access_list_is_not_ready_until_it_has_found_no_manager() {
+    let dir = tempfile::tempdir().expect("a directory");
+    prepare_data_dir(dir.path());
+    std::fs::write(dir.path().join("access-list"), "damaged").expect("written");
+    let node = TestNode::start(dir.path());
+    node.wait_for_notification("READY=1");
+    let health = || get(node.gateway, "/__health").expect("a response").0;
+    assert_eq!(health(), 503);
+    assert_eq!(get(node.api, "/readyz").expect("a response").0, 503);
+    block_until("it is ready", || health() == 200);
 }
 
 #[test]

@@ -15,8 +15,9 @@ use krakend_proto::node::question::Question as OperationRequest;
 use krakend_proto::node::{Answer, Drain, FileState, LogLine, Question};
 use tokio::sync::{Semaphore, watch};
 
+use crate::access::NodeAccess;
 use crate::applier::OrderApplier;
-use crate::disk;
+use crate::disk::{self, DiskMutex};
 use crate::local_config::LocalConfigFile;
 use crate::runtime::GatewayRuntime;
 use crate::store::{NodeStore, StoreError};
@@ -31,6 +32,9 @@ const MAX_LOG_LINES: usize = 2_000;
 const MAX_DOCUMENT_BYTES: usize = 3 * 1024 * 1024;
 /// How often the gateway's file is checked for drift.
 const DRIFT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// A node without its access list gives up on the managers after this long without one. It covers a
+/// seed that does not respond, and an election.
+const MANAGER_CONTACT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Executes the operator requests that a manager forwards to this node, and watches for drift.
 pub struct NodeOperations {
@@ -42,6 +46,8 @@ pub struct NodeOperations {
     drain: DrainSwitch,
     /// Once set, no manager can put the node back into traffic.
     is_stopping: AtomicBool,
+    /// Locked while the gateway's readiness is updated, so that no stale update wins.
+    awaits_access_list: DiskMutex<bool>,
     file: watch::Sender<FileState>,
     permits: Semaphore,
 }
@@ -64,6 +70,7 @@ impl NodeOperations {
             local,
             drain,
             is_stopping: AtomicBool::new(false),
+            awaits_access_list: DiskMutex::new(false),
             file: watch::Sender::new(FileState::default()),
             permits: Semaphore::new(MAX_CONCURRENT_REQUESTS),
         })
@@ -80,8 +87,33 @@ impl NodeOperations {
             // The command still takes effect, but only until the next restart.
             Err(error) => tracing::error!("cannot save this node's drain state: {error}"),
         }
+        self.update_readiness();
+    }
+
+    /// Keeps the node out of traffic until it has its access list again, because it would accept
+    /// revoked tokens. Without a manager it becomes ready anyway, because traffic comes first.
+    pub fn await_access_list(self: &Arc<Self>, access: Arc<NodeAccess>) {
+        tracing::warn!(
+            "the API keys and revocations are lost: not ready until a manager has sent them"
+        );
+        *self.awaits_access_list.lock() = true;
+        self.update_readiness();
+        let operations = self.clone();
+        tokio::spawn(async move {
+            if !access.wait_for_list(MANAGER_CONTACT_TIMEOUT).await {
+                tracing::error!(
+                    "no manager responds: ready without the fleet's API keys and revocations"
+                );
+            }
+            *operations.awaits_access_list.lock() = false;
+            operations.update_readiness();
+        });
+    }
+
+    fn update_readiness(&self) {
+        let awaits_access_list = self.awaits_access_list.lock();
         self.runtime
-            .set_draining(self.drain.is_draining() || self.is_stopping());
+            .set_draining(*awaits_access_list || self.drain.is_draining() || self.is_stopping());
     }
 
     /// Reports not ready and asks clients to reconnect, for the rest of this run.

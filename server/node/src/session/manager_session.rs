@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::{FutureExt, TryStreamExt};
+use krakend_domain::ACCESS_LEVEL;
 use krakend_proto::node::manager_message::Message as Inbound;
 use krakend_proto::node::node_message::Message as Outbound;
 use krakend_proto::node::question::Question as OperationRequest;
@@ -195,6 +196,9 @@ impl ManagerSession<'_> {
                 state.awaits_seat = state.term.is_none();
                 self.node.spool.set_seatless(state.awaits_seat);
                 state.upload_delay_ms = heartbeat.upload_delay_ms;
+                if heartbeat.feature_level >= ACCESS_LEVEL {
+                    self.node.access.record_manager_contact();
+                }
             }
             Inbound::Drain(drain) => self.node.operations.apply_drain(&drain),
             Inbound::Question(request) => self.reply(request, state),

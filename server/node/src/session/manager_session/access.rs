@@ -18,6 +18,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 impl ManagerSession<'_> {
     /// The gateway has the changes when this returns, and so before it gets a version that the manager sends after them.
     pub(super) fn on_access_changes(&self, changes: wire::AccessChanges, state: &mut SessionState) {
+        self.node.access.record_manager_contact();
         let Some(update) = state.access_update.add(changes) else {
             return;
         };
