@@ -78,7 +78,8 @@ async fn keys_are_exchanged_under_traffic_and_a_node_that_was_away_comes_back() 
     cluster.traffic.add(serving);
     wait_for_gossip_nodes(&cluster, 3).await?;
     let failed = cluster.ledger.failed_requests();
-    ensure!(status(&cluster).await?["in_use"] == "initial");
+    let initial = status(&cluster).await?;
+    ensure!(initial["in_use"] == "initial" && initial["keys"][0]["encrypts"] == true);
 
     // One node is down for the whole rotation, so its keyring shares no key with the final one.
     cluster.nodes[2].process()?.kill().await?;

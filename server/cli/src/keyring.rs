@@ -30,8 +30,8 @@ pub enum KeyringCommand {
     },
     /// Add a key that all members accept but do not sign with yet
     Install {
-        /// Also encrypt the packets that use this key (XChaCha20-Poly1305)
-        #[arg(long)]
+        /// Has no effect: every installed key encrypts
+        #[arg(long, hide = true)]
         encrypt: bool,
     },
     /// Start signing with a key; waits until every running node has it
@@ -66,8 +66,9 @@ impl KeyringCommand {
                     .with_known(ids)
                     .into())
             }
-            Self::Install { encrypt } => {
-                let body = serde_json::to_vec(&serde_json::json!({ "encrypt": encrypt }))?;
+            Self::Install { encrypt: _ } => {
+                // A manager of release 0.4 encrypts only on request.
+                let body = serde_json::to_vec(&serde_json::json!({ "encrypt": true }))?;
                 let response = send_with_retry(client, Method::POST, PATH.into(), body, 0).await?;
                 output.print(&response, |response| {
                     let id = response["installed"].as_str().unwrap_or_default();

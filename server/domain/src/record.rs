@@ -148,6 +148,8 @@ pub enum RecordKey {
     CatalogProgress(FleetName),
     /// This and the following records exist from feature level 15 on.
     CaSuccessions,
+    /// Marks a group whose initial gossip key encrypts.
+    GossipEncryption,
 }
 
 /// A persisted record that cannot be read.
@@ -228,6 +230,7 @@ impl RecordKey {
             Self::NodeConditions(_) => "node conditions",
             Self::NodeNote(_) => "node note",
             Self::Keyring => "key ring",
+            Self::GossipEncryption => "gossip encryption",
             Self::KeyringHeld(_) => "key ring held",
             Self::Series(key) if key.tier == crate::WindowTier::FleetTotal => "all-time totals",
             Self::Series(_) => "window",

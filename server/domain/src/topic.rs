@@ -46,7 +46,8 @@ impl WatchTopic {
             RecordKey::Manager(_)
             | RecordKey::Secret
             | RecordKey::CaSuccessions
-            | RecordKey::Keyring => Some(Self::Managers),
+            | RecordKey::Keyring
+            | RecordKey::GossipEncryption => Some(Self::Managers),
             RecordKey::Node(_)
             | RecordKey::Certificate(_)
             | RecordKey::NodeNote(_)

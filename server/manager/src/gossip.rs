@@ -53,7 +53,7 @@ pub(crate) async fn start(
         found => found?,
     };
     tracing::info!("gossip runs as {address}");
-    let keys = trust::gossip_ring(&trust.ring(), group.stale().state.keyring())?;
+    let keys = trust::gossip_ring(&trust.ring(), &group.stale().state)?;
     let id = group.identity().manager_id;
     let gossip = GossipHandle::start(
         socket,

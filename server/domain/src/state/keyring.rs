@@ -15,6 +15,12 @@ impl ClusterState {
         &self.keyring
     }
 
+    /// Whether the initial key encrypts packets. It does not in a group that began below level 15,
+    /// because nodes that are cut off from the managers could not follow the switch.
+    pub fn encrypts_initial_gossip_key(&self) -> bool {
+        self.encrypts_initial_gossip_key
+    }
+
     /// The latest key ring revision that a node has acknowledged, or 0 if there is none.
     pub fn acked_keyring_revision(&self, node_id: NodeId) -> u64 {
         self.keyring_acks.get(&node_id).copied().unwrap_or(0)
@@ -32,6 +38,16 @@ impl ClusterState {
 }
 
 impl ApplyTransaction<'_> {
+    pub(super) fn encrypt_initial_gossip_key(&mut self) {
+        self.state.encrypts_initial_gossip_key = true;
+        self.mark_changed(RecordKey::GossipEncryption);
+        // A new revision makes the sessions of early nodes send the ring again.
+        if self.state.nodes().next().is_some() {
+            self.state.keyring.revision += 1;
+            self.mark_changed(RecordKey::Keyring);
+        }
+    }
+
     pub(super) fn apply_install_gossip_key(
         &mut self,
         record: &GossipKeyRecord,
@@ -312,6 +328,26 @@ mod tests {
         let down = transition(NodeState::Unreachable, NodeState::Down);
         apply(&mut state, down).expect("down");
         assert_eq!(apply(&mut state, use_key(1)), Ok(CommandOutput::Done));
+    }
+
+    #[test]
+    fn the_initial_key_encrypts_in_a_new_group_and_not_in_an_upgraded_one() {
+        for (levels, encrypts) in [
+            (&[15][..], true),
+            (&[10, 15], true),
+            (&[14], false),
+            (&[14, 15], false),
+        ] {
+            let mut state = bootstrapped(1);
+            for &level in levels {
+                let by = "admin".into();
+                apply(&mut state, Command::RaiseFeatureLevel { level, by }).expect("raised");
+            }
+            let records: Vec<_> = state.records().collect();
+            let loaded = ClusterState::from_records(records).expect("its own records");
+            assert_eq!(loaded.encrypts_initial_gossip_key(), encrypts, "{levels:?}");
+            assert_eq!(loaded.keyring().revision, u64::from(encrypts), "{levels:?}");
+        }
     }
 
     #[test]

@@ -174,6 +174,10 @@ impl ApplyTransaction<'_> {
             self.keep_highest_rule();
             self.excuse_old_restore();
         }
+        // A new group waits at the first release's level until all its voters have responded.
+        if before <= crate::RELEASED_LEVEL && level >= crate::SAFE_DEFAULTS_LEVEL {
+            self.encrypt_initial_gossip_key();
+        }
         if level >= crate::CATALOG_LEVEL {
             self.settle_usage_start();
         }

@@ -131,6 +131,7 @@ pub struct ClusterState {
     pub(crate) license_tracking: LicenseTracking,
     pub(crate) gossip_blockages: OrdMap<NodeId, GossipBlockage>,
     pub(crate) keyring: GossipKeyring,
+    pub(crate) encrypts_initial_gossip_key: bool,
     pub(crate) keyring_acks: OrdMap<NodeId, u64>,
     pub(crate) series: WindowStore,
     pub(crate) series_meta: SeriesMeta,

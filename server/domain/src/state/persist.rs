@@ -63,6 +63,7 @@ impl ClusterState {
             RecordKey::LicenseNotes => encode_unless_default(&self.license_tracking),
             RecordKey::NodeNote(id) => self.gossip_blockages.get(id).map(encode),
             RecordKey::Keyring => encode_unless_default(&self.keyring),
+            RecordKey::GossipEncryption => encode_unless_default(&self.encrypts_initial_gossip_key),
             RecordKey::KeyringHeld(id) => self.keyring_acks.get(id).map(encode),
             RecordKey::Series(key) => self.series.record(key).as_ref().map(encode),
             RecordKey::ClosedWindows => {
@@ -262,6 +263,7 @@ impl ClusterState {
                 self.gossip_blockages.insert(*id, decode(&key, value)?);
             }
             RecordKey::Keyring => self.keyring = decode(&key, value)?,
+            RecordKey::GossipEncryption => self.encrypts_initial_gossip_key = decode(&key, value)?,
             RecordKey::KeyringHeld(id) => {
                 self.keyring_acks.insert(*id, decode(&key, value)?);
             }

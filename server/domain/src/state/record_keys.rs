@@ -84,7 +84,7 @@ impl ClusterState {
                     .copied()
                     .map(RecordKey::NodeNote),
             )
-            .chain([RecordKey::Keyring])
+            .chain([RecordKey::Keyring, RecordKey::GossipEncryption])
             .chain(
                 self.keyring_acks
                     .keys()

@@ -293,7 +293,7 @@ async fn choose_id(context: &NodeServiceContext, requested: &[u8]) -> Result<Nod
 /// The gossip keys, the one in use first.
 pub fn gossip_keys(context: &NodeServiceContext) -> wire::KeyRing {
     let state = context.group.stale().state;
-    let keys = trust::gossip_keys(&context.trust.ring(), state.keyring());
+    let keys = trust::gossip_keys(&context.trust.ring(), &state);
     let encrypting = keys.iter().enumerate().filter(|(_, key)| key.encrypts);
     wire::KeyRing {
         encrypting: encrypting.fold(0, |bits, (index, _)| bits | 1 << index),

@@ -1,6 +1,6 @@
 //! Derives the gossip keys from the group secrets. The state stores only their ids and salts.
 
-use krakend_domain::GossipKeyring;
+use krakend_domain::{ClusterState, GossipKeyring};
 use krakend_gossip::{KeyRing, PacketKey};
 use zeroize::Zeroizing;
 
@@ -14,7 +14,15 @@ pub struct GossipKey {
 
 /// Returns all accepted keys, starting with the one in use. Never empty: if no installed key can be derived because its group
 /// secret is gone, the initial keys are used so that gossip continues.
-pub fn gossip_keys(ring: &SecretRing, keyring: &GossipKeyring) -> Vec<GossipKey> {
+pub fn gossip_keys(ring: &SecretRing, state: &ClusterState) -> Vec<GossipKey> {
+    derive_keys(ring, state.keyring(), state.encrypts_initial_gossip_key())
+}
+
+fn derive_keys(
+    ring: &SecretRing,
+    keyring: &GossipKeyring,
+    encrypts_initial: bool,
+) -> Vec<GossipKey> {
     let installed = keyring.keys.iter().filter_map(|record| {
         let secret_keys = ring
             .all()
@@ -28,7 +36,7 @@ pub fn gossip_keys(ring: &SecretRing, keyring: &GossipKeyring) -> Vec<GossipKey>
     let initial = ring.all().map(|secret_keys| {
         let key = GossipKey {
             bytes: secret_keys.gossip_key(),
-            encrypts: false,
+            encrypts: encrypts_initial,
         };
         (None, key)
     });
@@ -43,8 +51,8 @@ pub fn gossip_keys(ring: &SecretRing, keyring: &GossipKeyring) -> Vec<GossipKey>
 }
 
 /// Returns the keys of `gossip_keys` as a key ring for this manager's own gossip.
-pub fn gossip_ring(ring: &SecretRing, keyring: &GossipKeyring) -> anyhow::Result<KeyRing> {
-    let keys = gossip_keys(ring, keyring);
+pub fn gossip_ring(ring: &SecretRing, state: &ClusterState) -> anyhow::Result<KeyRing> {
+    let keys = gossip_keys(ring, state);
     let keys = keys.iter().map(|key| {
         if key.encrypts {
             PacketKey::encrypting(*key.bytes)
@@ -57,9 +65,10 @@ pub fn gossip_ring(ring: &SecretRing, keyring: &GossipKeyring) -> anyhow::Result
 
 #[cfg(test)]
 mod tests {
-    use krakend_domain::{ActiveSecretRecord, GossipKeyId, GossipKeyRecord};
+    use krakend_domain::{ActiveSecretRecord, GatewayKind, GossipKeyId, GossipKeyRecord};
 
     use super::*;
+    use crate::test_support::TestGroup;
     use crate::trust::GroupSecret;
 
     fn ring() -> SecretRing {
@@ -83,17 +92,23 @@ mod tests {
     fn the_key_in_use_is_the_first_and_salts_make_different_keys() {
         let ring = ring();
         let mut state = GossipKeyring::default();
-        let initial = *gossip_keys(&ring, &state)[0].bytes;
+        let initial = *derive_keys(&ring, &state, false)[0].bytes;
         assert_eq!(initial, *ring.in_use().gossip_key(), "as before any ring");
         state.keys = vec![installed(&ring, 1), installed(&ring, 2)];
-        let keys = gossip_keys(&ring, &state);
+        let keys = derive_keys(&ring, &state, false);
         assert_eq!((keys.len(), *keys[0].bytes), (3, initial));
         state.in_use = Some(GossipKeyId([2; 8]));
-        let keys = gossip_keys(&ring, &state);
+        let keys = derive_keys(&ring, &state, false);
         assert!(keys[0].encrypts && *keys[0].bytes != *keys[1].bytes);
         assert_eq!(*keys[2].bytes, initial);
         state.initial_removed = true;
-        assert_eq!(gossip_keys(&ring, &state).len(), 2);
+        assert_eq!(derive_keys(&ring, &state, false).len(), 2);
+    }
+
+    #[test]
+    fn a_new_group_encrypts_its_gossip() {
+        let group = TestGroup::bootstrapped(GatewayKind::Embedded);
+        assert!(gossip_keys(&ring(), &group.state)[0].encrypts);
     }
 
     #[test]
@@ -109,7 +124,7 @@ mod tests {
             initial_removed: true,
             ..GossipKeyring::default()
         };
-        let keys = gossip_keys(&ring, &state);
+        let keys = derive_keys(&ring, &state, false);
         assert_eq!(*keys[0].bytes, *ring.in_use().gossip_key());
     }
 }

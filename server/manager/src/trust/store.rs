@@ -317,7 +317,7 @@ pub async fn run(
     let mut changes = trust.subscribe();
     let mut next_read = Instant::now() + RELOAD_INTERVAL;
     let mut last_missing = None;
-    let mut ring_revision = 0;
+    let mut installed_keyring = None;
     loop {
         tokio::select! {
             () = stop.cancelled() => return Ok(()),
@@ -330,11 +330,14 @@ pub async fn run(
         }
         trust.refresh(&group);
         let state = group.stale().state;
-        let revision = state.keyring().revision;
-        if changes.has_changed().unwrap_or(false) || revision != ring_revision {
-            ring_revision = revision;
+        let keyring = Some((
+            state.keyring().revision,
+            state.encrypts_initial_gossip_key(),
+        ));
+        if changes.has_changed().unwrap_or(false) || keyring != installed_keyring {
+            installed_keyring = keyring;
             let ring = changes.borrow_and_update().clone();
-            gossip.set_keys(gossip_ring(&ring, state.keyring())?);
+            gossip.set_keys(gossip_ring(&ring, &state)?);
         }
         let missing = trust.missing_secret(&group);
         if missing != last_missing {

@@ -141,6 +141,7 @@ fn kind_label(key: &RecordKey) -> &'static str {
         | RecordKey::Secret
         | RecordKey::CaSuccessions
         | RecordKey::Keyring
+        | RecordKey::GossipEncryption
         | RecordKey::LicenseNotes
         | RecordKey::NodeNote(_)
         | RecordKey::NodeConditions(_)

@@ -34,13 +34,12 @@ const INITIAL_KEY_NAME: &str = "initial";
 /// Maximum number of nodes that are listed by name.
 const MAX_LISTED_NODES: usize = 20;
 
-#[derive(Deserialize, Default, ToSchema)]
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct InstallGossipKeyRequest {
-    /// Whether packets are also encrypted
-    #[serde(default)]
-    #[schema(default = false)]
-    encrypt: bool,
+    /// Has no effect: every installed key encrypts
+    #[expect(dead_code, reason = "clients of release 0.4 always send it")]
+    encrypt: Option<bool>,
 }
 
 /// List the gossip keys by name, the key in use, and the live nodes that do not have the newest keyring yet
@@ -64,7 +63,7 @@ fn keyring_status(api: &ApiContext, state: &ClusterState) -> api::KeyringStatus 
     let initial = (!ring.initial_removed).then(|| api::GossipKey {
         id: INITIAL_KEY_NAME.into(),
         in_use: ring.in_use.is_none(),
-        encrypts: false,
+        encrypts: state.encrypts_initial_gossip_key(),
         installed: None,
         installed_by: None,
         secret: None,
@@ -103,11 +102,9 @@ fn keyring_status(api: &ApiContext, state: &ClusterState) -> api::KeyringStatus 
     responses((status = 201, body = api::GossipKeyInstalled)),
 )]
 pub async fn install(write: WriteRequest, body: Bytes) -> Result<Response, ApiError> {
-    let params: InstallGossipKeyRequest = if body.is_empty() {
-        InstallGossipKeyRequest::default()
-    } else {
-        parse_json(&body, "{\"encrypt\"?: true}")?
-    };
+    if !body.is_empty() {
+        let _: InstallGossipKeyRequest = parse_json(&body, "{}")?;
+    }
     let salt: [u8; 32] = rand::random();
     let digest = Sha256::digest(salt);
     let mut id = GossipKeyId([0; 8]);
@@ -116,7 +113,7 @@ pub async fn install(write: WriteRequest, body: Bytes) -> Result<Response, ApiEr
         id,
         secret: write.api.trust.ring().in_use().id,
         salt,
-        encrypts: params.encrypt,
+        encrypts: true,
         installed_ms: 0,
         by: write.author(),
         revision: 0,
