@@ -5,8 +5,8 @@
 # flag wins over a variable, a variable over this file. `krakend-cluster-manager --check-settings` says what is wrong without
 # starting anything. Changes count from the next start on.
 
-# Three managers form one group: the same list and the same secret on each (`openssl rand -hex 32`), readable by the user krakend
-# alone. One that has run before has a group of its own, and does not start with these lines. If nothing of that group is wanted:
+# Three managers form one group: the same list and the same secret on each (`openssl rand -hex 32`), readable only by
+# krakend-manager. One that has run before has a group of its own, and does not start with these lines. If nothing of that group is wanted:
 #   systemctl stop krakend-cluster-manager
 #   find /var/lib/krakend-cluster-manager -mindepth 1 -delete
 #   systemctl start krakend-cluster-manager

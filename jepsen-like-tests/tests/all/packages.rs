@@ -23,6 +23,16 @@ const MANAGER: &str = "krakend-cluster-manager";
 const NODE: &str = "krakend-node";
 const SETTINGS: &str = "etc/krakend/service.yml";
 const JOIN_TOKEN: &str = "etc/krakend/join-token";
+const GROUP_SECRET: &str = "/etc/krakend/group-secret";
+const JOIN_SECRET: &str = "/etc/krakend/join-secret";
+
+/// Gives the manager's files to the user that both programs shared.
+const FILES_OF_RELEASE_0_4: &str = r"cd /etc/krakend
+chown -R krakend: /var/lib/krakend-cluster-manager
+install -m 600 -o krakend /var/lib/krakend-cluster-manager/group-secret group-secret
+echo a-join-secret-0123456789abcdef0123456789 | install -m 600 -o krakend /dev/stdin join-secret
+printf 'secret_file: %s/group-secret\njoin_secret_file: [default=%s/join-secret]\n' $PWD $PWD >>cluster-manager.yml
+";
 
 /// A fake `systemctl` that enables units and records the calls that start or stop them.
 const FAKE_SYSTEMCTL: &str = r#"#!/bin/sh
@@ -142,9 +152,14 @@ impl ChrootMachine {
         Ok(std::fs::remove_file(self.root.join("krakend.deb"))?)
     }
 
-    /// The ids of the user and the group that the units name.
+    /// The ids of the user and the group that the node's unit names.
     fn account(&self) -> Result<String> {
         self.run(&["sh", "-ec", "id -u krakend; getent group krakend"])
+    }
+
+    fn can_read(&self, user: &str, path: &str) -> bool {
+        let test = ["runuser", "-u", user, "--", "test", "-r", path];
+        self.run(&test).is_ok()
     }
 
     /// Returns the `systemctl` start and stop calls recorded since this was last called.
@@ -296,6 +311,8 @@ async fn installed_packages_serve_keep_everything_in_an_upgrade_and_leave_nothin
     ensure!(machine.take_systemctl_calls()? == systemctl_calls(&["start krakend-cluster-manager"]));
     let mut manager = machine.start(MANAGER)?;
     machine.wait_for_success(9897, "/readyz").await?;
+    let secret = "/var/lib/krakend-cluster-manager/group-secret";
+    ensure!(machine.can_read("krakend-manager", secret) && !machine.can_read("krakend", secret));
     let token = machine.run(&[MANAGER, "token", "create-join"])?;
     std::fs::write(machine.root.join(JOIN_TOKEN), token)?;
     machine.run(&["chown", "krakend:", &format!("/{JOIN_TOKEN}")])?;
@@ -336,7 +353,12 @@ async fn installed_packages_serve_keep_everything_in_an_upgrade_and_leave_nothin
         ensure!(machine.account()? == account, "after {action} of KrakenD");
     }
 
+    machine.run(&["sh", "-ec", FILES_OF_RELEASE_0_4])?;
     machine.install(&build_packages(dir.path(), "0.0.2-1")?)?;
+    for (path, is_shared) in [(secret, false), (GROUP_SECRET, false), (JOIN_SECRET, true)] {
+        ensure!(machine.can_read("krakend-manager", path), "{path}");
+        ensure!(machine.can_read("krakend", path) == is_shared, "{path}");
+    }
     let restarted = ["restart krakend-cluster-manager", "restart krakend-node"];
     ensure!(machine.take_systemctl_calls()? == systemctl_calls(&restarted));
     let (mut manager, mut node) = (machine.start(MANAGER)?, machine.start(NODE)?);
@@ -361,8 +383,8 @@ async fn installed_packages_serve_keep_everything_in_an_upgrade_and_leave_nothin
         ensure!(machine.has_file(path) == stays, "{path} after the removal");
     }
 
-    // The test created the join token file, so the purge is not expected to remove it.
-    std::fs::remove_file(machine.root.join(JOIN_TOKEN))?;
+    // The test created these files, so the purge is not expected to remove them.
+    machine.run(&["rm", &format!("/{JOIN_TOKEN}"), GROUP_SECRET, JOIN_SECRET])?;
     machine.run(&["dpkg", "--purge", MANAGER, NODE, "krakendctl"])?;
     let after = machine.files()?;
     let changed: Vec<&String> = after.symmetric_difference(&before).collect();

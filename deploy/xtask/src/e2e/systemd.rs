@@ -18,6 +18,15 @@ const GATEWAY: &str = "10.56.0.2:8080";
 /// Proxies to the node's own liveness probe, so that it needs no backend.
 const CONFIG: &str = r#"{"version": 3, "endpoints": [{"endpoint": "/alive", "output_encoding": "no-op",
   "backend": [{"host": ["http://127.0.0.1:7080"], "url_pattern": "/livez", "encoding": "no-op"}]}]}"#;
+/// Reverts the manager's unit and files to one shared user. Reinstalling the package replaces the unit.
+const RUN_AS_KRAKEND: &str = "systemctl stop krakend-cluster-manager
+useradd --system --user-group krakend
+sed -i 's/=krakend-manager$/=krakend/' /usr/lib/systemd/system/krakend-cluster-manager.service
+chown -R krakend: /var/lib/krakend-cluster-manager
+install -m 600 -o krakend /var/lib/krakend-cluster-manager/group-secret /etc/krakend/group-secret
+echo 'secret_file: /etc/krakend/group-secret' >> /etc/krakend/cluster-manager.yml
+systemctl daemon-reload
+systemctl start krakend-cluster-manager";
 
 /// A machine of `deploy/e2e/systemd.sh`, by its number.
 #[derive(Clone, Copy)]
@@ -168,10 +177,19 @@ fn scenario(report: &mut ScenarioReport) -> Result<()> {
         },
     )?;
 
+    report.step(
+        "the manager is set up as by release 0.4, as the user krakend",
+        || {
+            MANAGER.sh(RUN_AS_KRAKEND)?;
+            retry(60, || MANAGER.sh("krakend-cluster-manager nodes")).map(drop)
+        },
+    )?;
+
     let load = LoadGenerator::start(gateway, "/alive");
     load.step(report, "the node reloads, and the manager's package is upgraded", || {
         NODE.sh("systemctl reload krakend-node")?;
         MANAGER.sh("apt install --reinstall --yes ./krakend-cluster-manager_*.deb; krakend-cluster-manager nodes")?;
+        MANAGER.sh("test -z \"$(find /var/lib/krakend-cluster-manager /etc/krakend -user krakend)\"")?;
         retry(60, || MANAGER.sh("krakend-cluster-manager status")).map(drop)
     })?;
     load.finish(report)?;

@@ -60,10 +60,13 @@ pub fn build(
 
 fn add_service_scripts(tree: &PackageTree, program: &str, settings: &str) -> Result<()> {
     tree.write("DEBIAN/conffiles", format!("/etc/krakend/{settings}\n"))?;
-    tree.write(
-        "DEBIAN/triggers",
-        read_repo_file("deploy/packages/triggers")?,
-    )?;
+    // Only the node shares its user with KrakenD's package.
+    if program == "krakend-node" {
+        tree.write(
+            "DEBIAN/triggers",
+            read_repo_file("deploy/packages/triggers")?,
+        )?;
+    }
     for script in MAINTAINER_SCRIPTS {
         let text = read_repo_file(&format!("deploy/packages/{script}"))?;
         tree.write_script(

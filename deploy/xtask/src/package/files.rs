@@ -152,6 +152,10 @@ pub fn populate(
 }
 
 fn add_service(tree: &PackageTree, name: &str, settings: &str) -> Result<()> {
+    if name == "krakend-cluster-manager" {
+        let script = read_repo_file("deploy/packages/adopt-files.sh")?;
+        tree.write_script(&format!("usr/lib/{name}/adopt-files"), &script)?;
+    }
     tree.write(
         &format!("usr/lib/systemd/system/{name}.service"),
         read_repo_file(&format!("deploy/systemd/{name}.service"))?,
