@@ -219,7 +219,7 @@ async fn a_removal_shows_the_use_of_a_path_with_a_variable_or_a_renamed_paramete
     Ok(())
 }
 
-/// An old-style token that is bound to one fleet reads the others, but nothing of their clients.
+/// A token that is bound to one fleet reads nothing of the others' clients.
 async fn assert_other_fleets_see_no_key(fleet: &TestFleet) -> Result<()> {
     fleet.run("fleets create lab", 0).await?;
     let token = fleet
@@ -227,8 +227,8 @@ async fn assert_other_fleets_see_no_key(fleet: &TestFleet) -> Result<()> {
         .create_token(json!({"role": "operator", "fleets": ["lab"]}))
         .await?;
     for (path, status) in [
-        ("endpoint?endpoint=/orders/export", 200),
-        ("changes/2/review", 200),
+        ("endpoint?endpoint=/orders/export", 403),
+        ("changes/2/review", 403),
         ("api-keys/acme/usage", 403),
         ("api-key-usage", 403),
     ] {

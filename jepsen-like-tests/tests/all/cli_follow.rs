@@ -301,6 +301,6 @@ async fn a_fleet_scoped_token_sets_the_log_level_of_its_nodes_but_not_of_manager
         .env("KRAKEND_CM_TOKEN", scoped_token)
         .output()?;
     let rejected = String::from_utf8_lossy(&rejected.stderr).into_owned();
-    ensure!(rejected.contains("may only change default"), "{rejected}");
+    ensure!(rejected.contains("is bound to default"), "{rejected}");
     Ok(())
 }

@@ -59,7 +59,7 @@ async fn a_dump_that_is_applied_to_an_empty_group_gives_the_same_dump() -> Resul
     let dir = first.dir.path();
     std::fs::write(dir.join("installation.yml"), FILE)?;
     ensure!(run(&first, dir, "diff installation.yml", 2)?.contains("+ fleets.production.policy"));
-    ensure!(run(&first, dir, "apply installation.yml", 0)?.contains("made 10 changes"));
+    ensure!(run(&first, dir, "apply installation.yml", 0)?.contains("made 9 changes"));
     let audited = first.get(0, "/v1/audit?limit=1").await?;
     ensure!(run(&first, dir, "apply installation.yml", 0)?.contains("no changes"));
     ensure!(first.get(0, "/v1/audit?limit=1").await? == audited);
@@ -146,11 +146,6 @@ async fn an_update_of_a_stale_resource_is_refused() -> Result<()> {
         ("notifications/team", hook("warning"), hook("critical")),
         ("sign-in/providers/ci", provider("a"), provider("b")),
         ("sign-in/rules/ci", rule("viewer"), rule("operator")),
-        (
-            "access-settings",
-            json!({"isolate_fleet_tokens": true}),
-            json!({"isolate_fleet_tokens": false}),
-        ),
     ] {
         let path = format!("/v1/{path}");
         group.put(&path, &first).await?;

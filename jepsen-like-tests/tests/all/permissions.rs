@@ -10,7 +10,6 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
 use crate::group::{ManagerGroup, TIMEOUT, assert_problem};
-use crate::operator::cli_stdout;
 use crate::pool::NodePool;
 
 const OWN_FLEET: &str = "staging";
@@ -44,7 +43,7 @@ fn rights(kind: &str, fleets: &[&str]) -> Value {
         "check" | "publish" => "grant",
         _ => return json!({"grants": [{"kind": kind, "fleets": fleets}]}),
     };
-    json!({field: kind, "fleets": fleets, "isolated": !fleets.is_empty()})
+    json!({field: kind, "fleets": fleets})
 }
 
 struct Operation {
@@ -271,7 +270,7 @@ fn expected_refusal(operation: &Operation, permissions: &str, fleet: &str) -> Op
         operation.is_in_scope(&["group"]) && operation.method != "GET" && needed != "read";
     if changes_group
         || operation.is_in_scope(&["all-fleets"])
-        || (is_other && operation.is_in_scope(&["fleet", "clients"]))
+        || (is_other && operation.is_in_scope(&["fleet"]))
     {
         return Some(":outside-scope");
     }
@@ -336,16 +335,14 @@ async fn no_read_reveals_another_fleet_to_an_isolated_token_or_a_secret_to_a_gra
         &installation.join_token,
         "\"default\"",
     ];
-    let bound = group
-        .create_token(json!({"role": "admin", "fleets": [OWN_FLEET]}))
-        .await?;
-    // Without isolation, the search finds what it looks for.
-    let found = installation.revealing(&bound, &foreign).await?;
+    let admin = group.create_token(rights("admin", &[])).await?;
+    // With a token for all fleets, the search finds what it looks for.
+    let found = installation.revealing(&admin, &foreign).await?;
     ensure!(
         found.len() > 25 && found.contains("the event stream"),
         "{found:?}"
     );
-    let found = installation.revealing(&bound, &[SECRET]).await?;
+    let found = installation.revealing(&admin, &[SECRET]).await?;
     ensure!(found.len() >= 4, "{found:?}");
     let record = group
         .wait_for_audit_record("action=download-backup")
@@ -354,11 +351,6 @@ async fn no_read_reveals_another_fleet_to_an_isolated_token_or_a_secret_to_a_gra
     group
         .wait_for_audit_record("action=read-secrets&q=/versions/1/document")
         .await?;
-    ensure!(cli_stdout(group, &["token", "list"])?.contains("not isolated"));
-
-    cli_stdout(group, &["token", "isolate-all", "true"])?;
-    let found = installation.revealing(&bound, &foreign).await?;
-    ensure!(found.is_empty(), "after the setting: {found:?}");
     for (name, permissions) in RIGHTS {
         let isolated = group.create_token(rights(name, &[OWN_FLEET])).await?;
         let found = installation.revealing(&isolated, &foreign).await?;

@@ -94,7 +94,7 @@ pub struct SignInRuleRequest {
     /// The only team for which the token acts. Takes no `role`; `grant` defaults to `publish`.
     #[serde(default)]
     pub team: Option<String>,
-    /// The fleets that the token is isolated to. Default: all.
+    /// The fleets that the token is bound to. Default: all.
     #[serde(
         default,
         deserialize_with = "at_least_one",

@@ -14,7 +14,7 @@ pub struct Token {
     pub role: Role,
     pub created_by: String,
     pub expires_at: Option<String>,
-    /// It changes these fleets and what belongs to them, and nothing else; empty: no such bound.
+    /// It reads and changes these fleets and what belongs to them, and nothing else; empty: no such bound.
     pub fleets: Vec<String>,
     #[cfg_attr(feature = "openapi", schema(minimum = 1))]
     pub requests_per_s: Option<u32>,
@@ -41,9 +41,6 @@ pub struct Token {
     /// Whether a person or a workload got it by signing in.
     #[serde(default)]
     pub exchanged: bool,
-    /// What a token that is bound to fleets, but not isolated, can read of the others.
-    #[serde(default)]
-    pub warning: Option<String>,
     /// Only in the answer that made it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
@@ -64,7 +61,7 @@ pub struct TokenList {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct AccessSettings {
-    /// Whether every token that is bound to fleets is isolated, however it was created.
+    /// Always true: a token that is bound to fleets sees no other fleet.
     pub isolate_fleet_tokens: bool,
 }
 

@@ -150,11 +150,10 @@ fn role_rows(session: &api::Session) -> Vec<(&'static str, String)> {
     if !session.teams.is_empty() {
         rows.push(("Teams", session.teams.join(", ")));
     }
-    let fleets = session.fleets.join(", ");
-    rows.push(match (session.fleets.is_empty(), session.isolated) {
-        (true, _) => ("Fleets", "all".into()),
-        (false, true) => ("Fleets", fleets),
-        (false, false) => ("Fleets", format!("changes {fleets}, and reads all")),
-    });
+    if session.fleets.is_empty() {
+        rows.push(("Fleets", "all".into()));
+    } else {
+        rows.push(("Fleets", session.fleets.join(", ")));
+    }
     rows
 }

@@ -30,7 +30,7 @@ pub enum TokenCommand {
         /// Role of the token: a viewer can read, an operator can also publish and manage nodes, and an admin can do everything
         #[arg(long, default_value = "viewer", value_parser = ["viewer", "operator", "admin"])]
         role: String,
-        /// Narrower than a role: check, publish, member (of a team), review or audit. Implies --isolated. Repeat it to add up grants
+        /// Narrower than a role: check, publish, member (of a team), review or audit. Repeat it to add up grants
         /// and roles, each optionally with its own fleets, for example --grant viewer --grant operator:staging,lab
         #[arg(long, value_name = "KIND[:FLEETS]", value_parser = grants::parse, conflicts_with = "role")]
         grant: Vec<api::ScopedGrant>,
@@ -40,11 +40,11 @@ pub enum TokenCommand {
         /// How long the token is valid, for example 24h or 30d [default: until revoked]
         #[arg(long, value_name = "TIME", value_parser = parse_duration)]
         ttl: Option<u64>,
-        /// Restrict the token's changes to these fleets, for example shop,blog [default: all]
+        /// The only fleets that the token reads and changes, for example shop,blog [default: all]
         #[arg(long, value_delimiter = ',', value_name = "FLEET")]
         fleets: Vec<String>,
-        /// Also hide all other fleets from the token, and refuse it backups
-        #[arg(long, requires = "fleets")]
+        /// Has no effect: a token with --fleets sees no other fleet
+        #[arg(long, requires = "fleets", hide = true)]
         isolated: bool,
         /// Maximum requests per second, per manager [default: no limit]
         #[arg(long, value_name = "N")]
@@ -81,9 +81,10 @@ pub enum TokenCommand {
         #[arg(value_name = "TOKEN")]
         token: String,
     },
-    /// Show or set whether every token that is bound to fleets is isolated, however it was created
+    /// Make managers of 0.4.0 hide other fleets from every token that is bound to fleets
+    #[command(hide = true)]
     IsolateAll {
-        /// true or false [default: show the setting]
+        /// true [default: show the setting]
         #[arg(value_name = "BOOL", value_parser = clap::builder::BoolishValueParser::new())]
         enabled: Option<bool>,
     },
@@ -129,7 +130,7 @@ impl TokenCommand {
                 team,
                 ttl,
                 fleets,
-                isolated,
+                isolated: _,
                 requests_per_s,
                 concurrent,
             } => {
@@ -139,7 +140,8 @@ impl TokenCommand {
                 });
                 // Released managers reject these fields, so they are sent only if they are needed.
                 grants::add_to_request(&mut body, grant, team)?;
-                if isolated {
+                // Without this field, a manager of 0.4.0 would let the token read all fleets.
+                if !fleets.is_empty() {
                     body["isolated"] = true.into();
                 }
                 let created = client
@@ -147,12 +149,6 @@ impl TokenCommand {
                     .await?;
                 let created: Value = serde_json::from_slice(&created)?;
                 krakend_settings::restrict_stdout_permissions();
-                if let (Some(warning), OutputFormat::Table) = (created["warning"].as_str(), output)
-                {
-                    krakend_log::print_stderr!(
-                        "warning: this token is {warning}. --isolated prevents that"
-                    );
-                }
                 output.print(&created, |created| text_or_dash(&created["token"]))
             }
             Self::Show { token } => show(client, &token, output).await,
@@ -288,7 +284,6 @@ fn format_role(token: &Value) -> [String; 2] {
     let fleets = token["fleets"].as_array().into_iter().flatten();
     let fleets = match Vec::from_iter(fleets.filter_map(Value::as_str)).join(" ") {
         names if names.is_empty() => "all fleets".into(),
-        names if token["isolated"] == true => format!("{names} (isolated)"),
         names => names,
     };
     [rights, fleets]
@@ -298,19 +293,15 @@ fn api_token_table(list: &Value) -> String {
     let mut table = TextTable::new(&[
         "name",
         "role",
-        "changes",
+        "fleets",
         "expires",
         "last used",
         "created",
         "created by",
         "id",
     ]);
-    let mut warnings = Vec::new();
     for token in list["tokens"].as_array().into_iter().flatten() {
         let name = text_or_dash(&token["name"]);
-        if let Some(warning) = token["warning"].as_str() {
-            warnings.push(format!("warning: {name} is {warning}").replace(char::is_control, " "));
-        }
         let grants: Vec<_> = serde_json::from_value(token["grants"].clone()).unwrap_or_default();
         let [rights, fleets] = match api::ScopedGrant::beyond_one_role(&grants) {
             Some(grants) => [grants.join("; "), "as granted".into()],
@@ -327,13 +318,7 @@ fn api_token_table(list: &Value) -> String {
             text_or_dash(&token["id"]),
         ]);
     }
-    if warnings.is_empty() {
-        return table.to_string();
-    }
-    format!(
-        "{table}\n\n{}\n`token isolate-all true` isolates all such tokens",
-        warnings.join("\n")
-    )
+    table.to_string()
 }
 
 fn join_token_table(list: &api::JoinTokenList) -> String {

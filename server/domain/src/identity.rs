@@ -113,7 +113,7 @@ pub enum TokenOrigin {
 pub struct TokenDetails {
     pub created_ms: Option<Millis>,
     pub last_used_ms: Option<Millis>,
-    /// Whether the token sees nothing of the fleets outside its scope.
+    /// Only managers of 0.4.0 read it. They show other fleets to a bound token that lacks it.
     pub is_isolated: bool,
     pub grant: Option<TokenGrant>,
     /// `None` for a token that no caller created, such as the group's first. It stands for the
@@ -136,7 +136,7 @@ impl TokenDetails {
 /// Group-wide settings for tokens.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessSettings {
-    /// Whether every token that is bound to fleets is isolated.
+    /// Only managers of 0.4.0 read it. For them, it stands for [`TokenDetails::is_isolated`] of all tokens.
     pub isolates_fleet_tokens: bool,
 }
 
@@ -189,7 +189,7 @@ pub struct SignInRule {
     /// Every claim must have one of its values.
     pub claims: BTreeMap<String, Vec<String>>,
     pub kinds: BTreeSet<GrantKind>,
-    /// The fleets that the token is isolated to. Empty means all.
+    /// The fleets that the token is bound to. Empty means all.
     pub fleets: BTreeSet<FleetName>,
     pub ttl_s: Option<u64>,
     /// The only team for which the token acts.
@@ -225,7 +225,7 @@ pub struct NewToken {
 }
 
 impl NewToken {
-    /// An isolated token. Its role, fleets and teams are those of the highest of `grants`.
+    /// The token's role, fleets and teams are those of the highest of `grants`.
     pub fn with_grants(record: TokenRecord, limits: TokenScope, grants: &GrantSet) -> Self {
         let highest = grants.single_role();
         Self {

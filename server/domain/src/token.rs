@@ -38,8 +38,7 @@ pub struct TokenRecord {
 /// cannot gain fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenScope {
-    /// If not empty, the token may modify only these fleets and their resources. Reads are restricted
-    /// only if the token is isolated.
+    /// If not empty, the token reads and modifies only these fleets and their resources.
     pub fleets: Vec<FleetName>,
     /// The token's rate limit on each manager, in requests per second.
     pub requests_per_s: Option<u32>,

@@ -101,7 +101,6 @@ pub struct ManagerConfig {
     pub license_file: Option<PathBuf>,
     pub join_secret_files: Vec<FleetSecretFile>,
     pub fleet_token_files: Vec<FleetSecretFile>,
-    pub isolates_fleet_tokens: bool,
     pub https: HttpsSettings,
     pub trusted_proxies: Vec<krakend_forwarded::IpNet>,
     pub timers: TimersProfile,
@@ -272,7 +271,6 @@ impl PartialSettings {
                 self.fleet_token_file.as_deref(),
                 diagnostics,
             ),
-            isolates_fleet_tokens: self.fleet_token_isolated.unwrap_or(false),
             admin_token_file: self
                 .admin_token_file
                 .filter(|it| !it.as_os_str().is_empty()),

@@ -15,7 +15,6 @@
   "admin_token_file" "/run/secrets/krakend/manager/admin-token"
   "join_secret_file" "/run/secrets/krakend/join"
   "fleet_token_file" "/run/secrets/krakend/fleet-tokens"
-  "fleet_token_isolated" true
 }}
 {{- if .Values.existingSecret.license }}
 {{- $_ := set $settings "license_file" "/run/secrets/krakend/license/license" }}

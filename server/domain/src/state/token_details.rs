@@ -50,16 +50,6 @@ impl ClusterState {
         self.token_scope(id)
             .is_some_and(|scope| !scope.fleets.is_empty())
     }
-
-    pub fn reads_other_fleets(&self, id: TokenId) -> bool {
-        self.is_bound_to_fleets(id) && !self.is_isolated(id)
-    }
-
-    /// Whether the token sees nothing of other fleets, by its own choice or by the group's setting.
-    pub fn is_isolated(&self, id: TokenId) -> bool {
-        self.is_bound_to_fleets(id)
-            && (self.token_details(id).is_isolated || self.access_settings.isolates_fleet_tokens)
-    }
 }
 
 impl ApplyTransaction<'_> {

@@ -70,9 +70,6 @@ fn permissions(caller: &ApiCaller) -> Vec<api::HeldPermission> {
             };
             if permission == Permission::Read {
                 held.team = None;
-                if caller.reads_other_fleets {
-                    held.fleets.clear();
-                }
             }
             if !all.contains(&held) {
                 all.push(held);

@@ -132,11 +132,7 @@ pub async fn run(
                 "the token of `admin_token_file` has no effect, because it counts only when a group forms: use `token create` and `token revoke` to replace an admin token"
             );
         }
-        for command in plan(
-            &view.state,
-            &inputs,
-            provisioner.settings.isolates_fleet_tokens,
-        ) {
+        for command in plan(&view.state, &inputs) {
             if let Err(error) = propose(group, command).await {
                 tracing::debug!("a fleet or token of the settings is not in place yet: {error}");
                 break;
@@ -165,7 +161,7 @@ pub async fn run(
 }
 
 /// Plans the commands that create the missing fleets and tokens, and revoke the provisioned tokens that are no longer in any file.
-fn plan(state: &ClusterState, inputs: &ProvisionInputs, isolates_tokens: bool) -> Vec<Command> {
+fn plan(state: &ClusterState, inputs: &ProvisionInputs) -> Vec<Command> {
     let with_secret = inputs.join_secrets.iter().map(|it| &it.0);
     let fleets: BTreeSet<_> = with_secret
         .chain(inputs.fleet_tokens.iter().map(|it| &it.0))
@@ -192,7 +188,8 @@ fn plan(state: &ClusterState, inputs: &ProvisionInputs, isolates_tokens: bool) -
                 ..TokenScope::default()
             };
             commands.push(
-                if isolates_tokens && state.meta().feature_level >= IDENTITY_LEVEL {
+                // Managers of 0.4.0 hide other fleets only from a token that has details.
+                if state.meta().feature_level >= IDENTITY_LEVEL {
                     let token = NewToken {
                         record,
                         scope,
@@ -268,7 +265,7 @@ mod tests {
                     .collect(),
                 ..ProvisionInputs::default()
             };
-            let commands = plan(&group.state, &inputs, false);
+            let commands = plan(&group.state, &inputs);
             assert_eq!(commands.len(), steps, "{values:?}");
             for command in commands {
                 group.apply(command);

@@ -88,7 +88,7 @@ pub struct PartialSettings {
     #[arg(long, value_name = "[FLEET=]FILE")]
     #[serde(deserialize_with = "texts")]
     pub fleet_token_file: Option<Vec<String>>,
-    /// Whether a new token of `fleet_token_file` sees nothing of other fleets; a token that exists stays as it is [default: false]
+    /// Has no effect: a token of `fleet_token_file` sees no other fleet [default: true]
     #[arg(long, value_parser = BoolishValueParser::new())]
     #[serde(deserialize_with = "yes_or_no")]
     pub fleet_token_isolated: Option<bool>,

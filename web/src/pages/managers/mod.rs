@@ -196,7 +196,7 @@ fn GroupHealth(
 fn GossipCell(store: AppStore, measured: RwSignal<RemoteData<Measurements>>) -> impl IntoView {
     let ring =
         resource::polled::<KeyringStatus>(store, || "/v1/keyring?consistency=stale".to_owned());
-    // The keyring names nodes of every fleet, so an isolated token does not see it.
+    // The keyring names nodes of every fleet, so a token with fleets does not see it.
     let is_hidden = move || {
         ring.with(|ring| {
             ring.failure

@@ -105,7 +105,6 @@ impl TokenForm {
         let ttl_s = Some(self.ttl_s.get_untracked()).filter(|ttl_s| *ttl_s > 0);
         let mut body = json!({
             "name": name,
-            "isolated": !fleets.is_empty(),
             "fleets": fleets,
             "ttl_s": ttl_s,
             "requests_per_s": token::limit(&text(self.rate))?,

@@ -177,7 +177,6 @@ fn row(store: AppStore, t: Token) -> impl IntoView {
             <td class="wide"><strong title=format!("{} ({})", t.name, t.id)>{t.name.clone()}</strong> {is_own_token.then(|| view! { <span class="tag">"yours"</span> })}</td>
             <td>{rights}</td>
             <td class="hide-phone" title=t.fleets.join(", ")>{fleets}
-                {t.warning.map(|warning| view! { <span class="tag" title=format::capitalize(&warning)>"reads all"</span> })}
             </td>
             <td class="hide-phone">{limits.unwrap_or_else(|| "none".to_owned())}</td>
             <td class="hide-phone" title=format!("by {}", t.created_by)>{age(store, t.created_at.as_deref(), "unknown")}</td>

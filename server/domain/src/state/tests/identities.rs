@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::{
-    AccessSettings, Identity, IdentityCommand, NewToken, ResourceKey, SignInProviderV1,
-    SignInRuleV1, TokenRole, TokenScope,
+    Identity, IdentityCommand, NewToken, ResourceKey, SignInProviderV1, SignInRuleV1, TokenRole,
+    TokenScope,
     state::exchanged_tokens::{MAX_EXCHANGED_TOKENS, MAX_TOKENS_PER_IDENTITY},
 };
 
@@ -189,7 +189,7 @@ fn a_login_has_the_identity_of_its_token_and_ends_with_it() {
 }
 
 #[test]
-fn one_setting_isolates_the_tokens_that_are_bound_to_fleets() {
+fn an_admin_of_one_fleet_does_not_replace_the_last_admin() {
     let mut group = TestCluster::bootstrapped();
     let scope = TokenScope {
         fleets: vec![FleetName::default_fleet()],
@@ -203,16 +203,6 @@ fn one_setting_isolates_the_tokens_that_are_bound_to_fleets() {
         teams: Default::default(),
     };
     group.apply_ok(identity_command(IdentityCommand::CreateToken(bound)));
-    let isolated =
-        |group: &TestCluster| [7, 8].map(|number| group.state.is_isolated(Uuid::from_u128(number)));
-    assert_eq!(isolated(&group), [false, false]);
-    let settings = AccessSettings {
-        isolates_fleet_tokens: true,
-    };
-    group.apply_ok(identity_command(IdentityCommand::SetAccessSettings(
-        settings,
-    )));
-    assert_eq!(isolated(&group), [false, true]);
     let revocation = Command::RevokeToken {
         id: Uuid::from_u128(7),
         by: "admin".into(),

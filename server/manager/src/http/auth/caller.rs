@@ -39,8 +39,6 @@ pub struct ApiCaller {
     pub origin: RequestOrigin,
     /// The token's rate limits.
     pub scope: Option<TokenScope>,
-    /// Whether the token is bound to fleets without being isolated.
-    pub reads_other_fleets: bool,
     pub details: TokenDetails,
     /// An admin's reason for overriding an enforced policy with this request.
     pub override_reason: Option<String>,
@@ -130,7 +128,6 @@ impl ApiCaller {
             expires_ms: token.expires_ms,
             origin,
             scope: state.token_scope(token.id).cloned(),
-            reads_other_fleets: state.reads_other_fleets(token.id),
             details: state.token_details(token.id).clone(),
             override_reason: None,
             audited: !state.is_forming(),
@@ -186,7 +183,6 @@ impl ApiCaller {
         state.token(self.id).is_some()
             && !expired
             && state.grants(self.id) == self.token_grants
-            && state.reads_other_fleets(self.id) == self.reads_other_fleets
             && !self.session.as_ref().is_some_and(is_signed_out)
     }
 }

@@ -144,7 +144,7 @@ impl Target {
             // Creating or removing a fleet concerns all fleets, although the path names one.
             (Scope::AllFleets, _) => Self::Nothing,
             (_, Some(fleet)) => Self::Fleet(parse_fleet_name(fleet)?),
-            (Scope::Fleet | Scope::FleetClients, None) => {
+            (Scope::Fleet, None) => {
                 let query = parts.uri.query().unwrap_or_default();
                 // A handler rejects a parameter that occurs twice.
                 match form_urlencoded::parse(query.as_bytes()).find(|(key, _)| key == "fleet") {

@@ -59,8 +59,6 @@ pub enum Scope {
     AllFleets,
     /// The fleet in the path or in the query.
     Fleet,
-    /// Like `Fleet`, for data about its clients, which no token reads outside its fleets.
-    FleetClients,
     /// The fleet of the node in the path.
     Node,
     /// The fleet of the incident in the path.

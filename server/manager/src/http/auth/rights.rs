@@ -41,12 +41,8 @@ impl ApiCaller {
         let fleet = fleet.map(FleetName::as_str);
         let is_exempt = match operation.scope {
             Scope::Filtered | Scope::Metrics | Scope::Caller => true,
-            Scope::FleetClients => false,
-            _ if operation.is_write() => false,
-            Scope::Group => true,
-            Scope::AllFleets | Scope::Fleet | Scope::Node | Scope::Incident => {
-                self.reads_other_fleets
-            }
+            Scope::Group => !operation.is_write(),
+            Scope::AllFleets | Scope::Fleet | Scope::Node | Scope::Incident => false,
         };
         self.narrow(
             |grant| is_exempt || grant.covers(fleet),
@@ -61,9 +57,8 @@ impl ApiCaller {
         team: Option<&str>,
     ) -> Result<(), ApiError> {
         let fleet = fleet.map(FleetName::as_str);
-        let reads_other_fleets = self.reads_other_fleets;
         self.narrow(
-            |grant| (reads_other_fleets || grant.covers(fleet)) && grant.acts_for(team),
+            |grant| grant.covers(fleet) && grant.acts_for(team),
             Self::team_only_error,
         )
     }
@@ -117,13 +112,6 @@ impl ApiCaller {
         })
     }
 
-    /// Whether the caller may read the names of the fleet's API keys, which no token does outside its fleets.
-    pub fn may_see_api_keys(&self, fleet: &FleetName) -> bool {
-        self.grants
-            .iter()
-            .any(|grant| grant.covers(Some(fleet.as_str())))
-    }
-
     /// Whether the caller may read a team's secrets and its clients' data.
     pub fn may_inspect_team(&self, fleet: &FleetName, team: &str) -> bool {
         self.grants_that_see(Some(fleet.as_str()))
@@ -157,7 +145,9 @@ impl ApiCaller {
         }
         let needed = match team {
             Some(team) => format!("a grant to publish for team {team} there, or the role operator"),
-            None => "the role operator there; without it, publish the same files".into(),
+            None => format!(
+                "the role operator there (`token create --grant operator:{fleet}`); without it, publish the same files"
+            ),
         };
         let detail = format!(
             "the token {} may not read this source in fleet {fleet}: that needs {needed}",
@@ -176,11 +166,9 @@ impl ApiCaller {
         self.grants.iter().all(|grant| grant.team.is_some())
     }
 
-    /// A record without a fleet (`None`) may mention any fleet, so an isolated grant does not see it.
+    /// A record without a fleet (`None`) may mention any fleet, so a grant with fleets does not see it.
     pub fn grants_that_see(&self, fleet: Option<&str>) -> impl Iterator<Item = &Grant> {
-        self.grants
-            .iter()
-            .filter(move |grant| self.reads_other_fleets || grant.covers(fleet))
+        self.grants.iter().filter(move |grant| grant.covers(fleet))
     }
 
     pub fn sees(&self, fleet: Option<&str>) -> bool {
@@ -199,18 +187,9 @@ impl ApiCaller {
         Some(self.grants.fleets())
     }
 
-    /// Rejects a read of a fleet that the caller does not see.
-    pub fn require_visible(&self, fleet: Option<&FleetName>) -> Result<(), ApiError> {
-        if self.sees(fleet.map(FleetName::as_str)) {
-            return Ok(());
-        }
-        Err(self.outside_scope_error())
-    }
-
-    /// Rejects a change outside the caller's fleets.
+    /// Rejects a read or a change outside the caller's fleets.
     pub fn require_in_scope(&self, fleet: Option<&FleetName>) -> Result<(), ApiError> {
-        let fleet = fleet.map(FleetName::as_str);
-        if self.grants.iter().any(|grant| grant.covers(fleet)) {
+        if self.sees(fleet.map(FleetName::as_str)) {
             return Ok(());
         }
         Err(self.outside_scope_error())
@@ -242,13 +221,9 @@ impl ApiCaller {
         let name = &self.name;
         let fleets = self.grants.fleets();
         let fleets = Vec::from_iter(fleets.iter().map(FleetName::as_str)).join(", ");
-        let detail = if self.reads_other_fleets {
+        let detail = if self.grants == self.token_grants {
             format!(
-                "the token {name} may only change {fleets}, and reads no data of other fleets' clients"
-            )
-        } else if self.grants == self.token_grants {
-            format!(
-                "the token {name} is isolated to {fleets}, and may neither read nor change anything else"
+                "the token {name} is bound to {fleets}, and may neither read nor change anything else"
             )
         } else {
             format!("the token {name} may do this only in {fleets}")

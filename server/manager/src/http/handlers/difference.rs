@@ -100,7 +100,7 @@ pub async fn between(
     request.hides_secrets = !query.shows_secrets_to(&caller);
     if let Some(name) = &query.to_fleet {
         let other = parse_fleet_name(name)?;
-        caller.with_all_grants().require_visible(Some(&other))?;
+        caller.with_all_grants().require_in_scope(Some(&other))?;
         require_fleet(state, &other)?;
         if !caller.may_read_source(&other, None) {
             request.hides_secrets = true;

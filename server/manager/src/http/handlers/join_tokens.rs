@@ -201,7 +201,7 @@ pub async fn list(
     let visible = view
         .state
         .join_tokens()
-        .filter(|token| caller.require_visible(fleet_of(token)).is_ok());
+        .filter(|token| caller.require_in_scope(fleet_of(token)).is_ok());
     let (page, next_cursor) = query.page(visible, |token| token.id);
     let tokens = page
         .into_iter()
@@ -229,7 +229,7 @@ pub async fn show(
 ) -> Result<Response, ApiError> {
     let view = read_state(&api, &read, &[WatchTopic::Tokens]).await?;
     let token = view.state.join_token(id);
-    caller.require_visible(token.and_then(fleet_of))?;
+    caller.require_in_scope(token.and_then(fleet_of))?;
     let token = token.ok_or(CommandError::NoSuchToken)?;
     let now_ms = clock::group_time_ms(&view.state);
     Ok(json_response(

@@ -74,7 +74,7 @@ fn find<'s>(state: &'s ClusterState, name: &str) -> Result<&'s Destination, ApiE
         .ok_or_else(|| CommandError::NoSuchDestination(name.into()))?)
 }
 
-/// An isolated grant reaches a destination only if that receives nothing but the grant's fleets.
+/// A grant with fleets reaches a destination only if that receives nothing but the grant's fleets.
 fn may_read_as(caller: &ApiCaller, permission: Permission, destination: &Destination) -> bool {
     let fleets = &destination.config.fleets;
     if fleets.is_empty() {

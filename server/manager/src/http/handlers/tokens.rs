@@ -11,8 +11,8 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    ClusterState, Command, CommandError, CommandOutput, Grant, GrantSet, IdentityCommand, NewToken,
-    TokenRecord, TokenRole, TokenScope, WatchTopic,
+    ClusterState, Command, CommandError, CommandOutput, Grant, GrantSet, IDENTITY_LEVEL,
+    IdentityCommand, NewToken, TokenRecord, TokenScope, WatchTopic,
 };
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
@@ -51,9 +51,9 @@ struct CreateTokenRequest {
     #[schema(min_length = 1, max_length = 100)]
     name: String,
     role: Option<api::Role>,
-    /// Replaces `role`, and implies `isolated`. Needs feature level 13
+    /// Replaces `role`. Needs feature level 13
     grant: Option<api::Grant>,
-    /// Replaces `role`, `grant`, `team` and `fleets`, and implies `isolated`. The grants add up. Needs feature level 14
+    /// Replaces `role`, `grant`, `team` and `fleets`. The grants add up. Needs feature level 14
     #[serde(default)]
     #[schema(max_items = 100)]
     grants: Vec<api::ScopedGrant>,
@@ -63,11 +63,11 @@ struct CreateTokenRequest {
     /// Lifetime of the token, in seconds; if absent, the token is valid until revoked
     #[schema(minimum = 1, maximum = 31622400)]
     ttl_s: Option<u64>,
-    /// The only fleets that the token may change; empty means all
+    /// The only fleets that the token may read and change; empty means all
     #[serde(default)]
     #[schema(max_items = 100, pattern = "^[a-z][a-z0-9-]{0,62}$")]
     fleets: Vec<String>,
-    /// Whether the token also sees nothing of other fleets. Needs feature level 13
+    /// Has no effect: a token with `fleets` sees no other fleet
     #[serde(default)]
     isolated: bool,
     /// Maximum requests per second, per manager
@@ -137,21 +137,9 @@ pub async fn show(
     Ok(json_response(&view, to_api_token(&view.state, token)))
 }
 
-/// What a token that is bound to fleets, but not isolated, reads of the others.
-fn reach_warning(role: TokenRole) -> String {
-    let readable = match role {
-        TokenRole::Viewer => "every fleet's versions, nodes and statistics",
-        TokenRole::Operator => "every fleet's versions with their secrets, logs and audit records",
-        TokenRole::Admin => "every fleet's secrets, and download backups",
-    };
-    format!("not isolated: it can read {readable}")
-}
-
 pub fn to_api_token(state: &ClusterState, token: &TokenRecord) -> api::Token {
     let scope = state.token_scope(token.id).cloned().unwrap_or_default();
     let details = state.token_details(token.id);
-    let isolated = state.is_isolated(token.id);
-    let reads_other_fleets = state.reads_other_fleets(token.id);
     api::Token {
         id: token.id.to_string(),
         name: token.name.clone(),
@@ -161,7 +149,7 @@ pub fn to_api_token(state: &ClusterState, token: &TokenRecord) -> api::Token {
         fleets: scope.fleets.iter().map(ToString::to_string).collect(),
         requests_per_s: scope.requests_per_s,
         concurrent: scope.concurrent,
-        isolated,
+        isolated: !scope.fleets.is_empty(),
         grant: details.grant.map(to_api::grant),
         teams: details.teams.names().map(Into::into).collect(),
         grants: state
@@ -172,7 +160,6 @@ pub fn to_api_token(state: &ClusterState, token: &TokenRecord) -> api::Token {
         created_at: details.created_ms.map(rfc3339),
         last_used_at: details.last_used_ms.map(rfc3339),
         exchanged: details.is_exchanged(),
-        warning: reads_other_fleets.then(|| reach_warning(token.role)),
         token: None,
     }
 }
@@ -285,7 +272,7 @@ pub async fn create(
 ) -> Result<Response, ApiError> {
     let params: CreateTokenRequest = parse_json(
         &body,
-        "{\"name\", \"role\": viewer|operator|admin or \"grant\": check|publish or \"grants\", \"team\"?, \"ttl_s\"?, \"fleets\"?, \"isolated\"?, \"requests_per_s\"?, \"concurrent\"?}",
+        "{\"name\", \"role\": viewer|operator|admin or \"grant\": check|publish or \"grants\", \"team\"?, \"ttl_s\"?, \"fleets\"?, \"requests_per_s\"?, \"concurrent\"?}",
     )?;
     if !(1..=100).contains(&params.name.chars().count()) {
         return Err(ApiError::bad_request(
@@ -296,7 +283,9 @@ pub async fn create(
     let scope = parse_scope(&params)?;
     let grants = parse_grants(&params)?;
     api.group.inspect(|state| require_teams(state, &grants))?;
-    let is_isolated = params.isolated
+    let level = api.group.inspect(|state| state.meta().feature_level);
+    // Managers of 0.4.0 hide other fleets only from a token that has details.
+    let has_details = (!params.fleets.is_empty() && level >= IDENTITY_LEVEL)
         || !params.grants.is_empty()
         || grants.iter().any(|grant| !grant.kind.is_role());
     if params.isolated && params.fleets.is_empty() && params.grants.is_empty() {
@@ -321,7 +310,7 @@ pub async fn create(
             .transpose()?,
     };
     let command = match scope {
-        scope if is_isolated => {
+        scope if has_details => {
             let token = NewToken::with_grants(record.clone(), scope.unwrap_or_default(), &grants);
             identity_command(IdentityCommand::create_token(token, grants))
         }

@@ -16,7 +16,6 @@ pub fn scope_name(scope: Scope) -> &'static str {
         Scope::Group => "group",
         Scope::AllFleets => "all-fleets",
         Scope::Fleet | Scope::Node | Scope::Incident => "fleet",
-        Scope::FleetClients => "clients",
         Scope::Filtered | Scope::Metrics => "filtered",
         Scope::Caller => "caller",
     }

@@ -158,22 +158,22 @@ operations! {
     "Traffic" {
         get "/v1/statistics" => statistics::query, Read in Filtered;
         get "/v1/failures" => requests::failures, Read in Fleet;
-        get "/v1/requests" => requests::list, Inspect in FleetClients, ForTeams;
-        get "/v1/fleets/{fleet}/limited-clients" => access::status::limited_clients, Inspect in FleetClients;
+        get "/v1/requests" => requests::list, Inspect in Fleet, ForTeams;
+        get "/v1/fleets/{fleet}/limited-clients" => access::status::limited_clients, Inspect in Fleet;
     }
     "API keys" {
-        get "/v1/fleets/{fleet}/api-keys" => api_key_list::list, Read in FleetClients;
+        get "/v1/fleets/{fleet}/api-keys" => api_key_list::list, Read in Fleet;
         post "/v1/fleets/{fleet}/api-keys" => api_keys::create, Operate in Fleet;
-        get "/v1/fleets/{fleet}/api-keys/{name}" => api_keys::show, Read in FleetClients;
+        get "/v1/fleets/{fleet}/api-keys/{name}" => api_keys::show, Read in Fleet;
         delete "/v1/fleets/{fleet}/api-keys/{name}" => api_keys::revoke, Operate in Fleet;
         post "/v1/fleets/{fleet}/api-keys/{name}/rotate" => api_keys::rotate, Operate in Fleet;
         put "/v1/fleets/{fleet}/api-keys/{name}/roles" => api_keys::set_roles, Operate in Fleet;
-        get "/v1/fleets/{fleet}/api-keys/{name}/usage" => usage::show, Read in FleetClients;
-        get "/v1/fleets/{fleet}/api-key-usage" => usage::export, Read in FleetClients;
+        get "/v1/fleets/{fleet}/api-keys/{name}/usage" => usage::show, Read in Fleet;
+        get "/v1/fleets/{fleet}/api-key-usage" => usage::export, Read in Fleet;
         post "/v1/fleets/{fleet}/api-key-imports" => api_keys::import, Operate in Fleet;
-        get "/v1/fleets/{fleet}/revocations" => revocations::list, Inspect in FleetClients;
+        get "/v1/fleets/{fleet}/revocations" => revocations::list, Inspect in Fleet;
         post "/v1/fleets/{fleet}/revocations" => revocations::add, Operate in Fleet;
-        get "/v1/fleets/{fleet}/revocations/{revocation}" => revocations::show, Inspect in FleetClients;
+        get "/v1/fleets/{fleet}/revocations/{revocation}" => revocations::show, Inspect in Fleet;
         delete "/v1/fleets/{fleet}/revocations/{revocation}" => revocations::remove, Operate in Fleet;
         get "/v1/fleets/{fleet}/access-status" => access::status::show, Read in Fleet;
     }

@@ -37,7 +37,6 @@ pub struct DiffRequest {
     pub(super) hides_secrets: bool,
     pub(super) shows_files: bool,
     shows_client_names: bool,
-    shows_api_keys: bool,
     /// The lines around each change in the unified diff, or `None` for all.
     pub context: Option<usize>,
 }
@@ -60,7 +59,6 @@ impl DiffRequest {
             to_fleet: None,
             hides_secrets: true,
             shows_client_names: caller.may_see_clients(&composer.fleet),
-            shows_api_keys: caller.may_see_api_keys(&composer.fleet),
             shows_files: caller.may(Permission::Inspect),
             context: None,
         }
@@ -157,7 +155,7 @@ impl DiffRequest {
         let removals = RemovalUsage {
             state: &self.state,
             fleet: &self.fleet,
-            names_callers: is_current && self.shows_api_keys,
+            names_callers: is_current,
         };
         removals.add_to(&mut difference.changes, &old, &new);
         let new_name = match (self.to, &self.to_fleet) {

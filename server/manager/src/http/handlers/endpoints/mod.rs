@@ -22,7 +22,6 @@ use crate::{
     diff::successor_of,
     http::{
         ApiContext,
-        auth::caller::ApiCaller,
         openapi::common,
         page::offset_page,
         path::FleetPath,
@@ -151,7 +150,6 @@ impl EndpointSelector {
 )]
 pub async fn show(
     State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
     FleetPath(fleet): FleetPath,
     Query(selector): Query<EndpointSelector>,
     read: ReadOptions,
@@ -165,11 +163,7 @@ pub async fn show(
         move || -> Result<_, ApiError> {
             let catalog = FleetCatalog::load(&api, &state, &fleet)?;
             let endpoint = selector.find(&catalog)?;
-            Ok(describe(
-                &catalog,
-                &endpoint,
-                caller.may_see_api_keys(&fleet),
-            ))
+            Ok(describe(&catalog, &endpoint))
         }
     };
     let mut details = STATISTICS_QUEUE.run(load).await??;
@@ -189,18 +183,11 @@ pub async fn show(
 }
 
 /// Leaves out objectives and incidents, which need the alarm rules.
-fn describe(
-    catalog: &FleetCatalog<'_>,
-    endpoint: &CountedEndpoint,
-    shows_callers: bool,
-) -> api::EndpointDetails {
+fn describe(catalog: &FleetCatalog<'_>, endpoint: &CountedEndpoint) -> api::EndpointDetails {
     let entry = catalog.entry(endpoint);
-    let mut callers = None;
-    if shows_callers {
-        let endpoints = [endpoint.clone()];
-        callers = describe_callers(catalog.state, catalog.fleet, &endpoints, MAX_CALLERS)
-            .remove(endpoint);
-    }
+    let endpoints = [endpoint.clone()];
+    let callers =
+        describe_callers(catalog.state, catalog.fleet, &endpoints, MAX_CALLERS).remove(endpoint);
     let changes_after = catalog.state.catalog_progress(catalog.fleet).changes_after;
     api::EndpointDetails {
         fleet: catalog.fleet.to_string(),

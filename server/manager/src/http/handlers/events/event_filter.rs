@@ -10,7 +10,7 @@ pub struct EventFilter {
     /// The kinds to include. An empty list matches every kind.
     kinds: Vec<EventKind>,
     fleet: Option<String>,
-    /// The only fleets whose events an isolated token sees.
+    /// The only fleets whose events a bound token sees.
     visible_fleets: Option<Vec<String>>,
 }
 

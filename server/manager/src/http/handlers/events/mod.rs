@@ -91,7 +91,7 @@ pub async fn events(
     let fleet = query.fleet.as_deref().map(parse_fleet_name);
     let fleet = fleet.transpose()?;
     if fleet.is_some() {
-        caller.require_visible(fleet.as_ref())?;
+        caller.require_in_scope(fleet.as_ref())?;
     }
     let fleet_filter = fleet.as_ref().filter(|_| !has_live).map(FleetName::as_str);
     let filter = EventFilter::parse(query.kind.as_deref(), fleet_filter)?.for_caller(&caller);

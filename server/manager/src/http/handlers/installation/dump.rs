@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use krakend_api as api;
 use krakend_domain::{
-    AccessSettings, CheckKind, ClusterState, DestinationConfig, DestinationRouting, ExternalCheck,
-    FleetName, GrantKind, JudgeSettings, NotificationFormat, RuleCombination, SecretText,
-    SignInProvider, SignInRule,
+    CheckKind, ClusterState, DestinationConfig, DestinationRouting, ExternalCheck, FleetName,
+    GrantKind, JudgeSettings, NotificationFormat, RuleCombination, SecretText, SignInProvider,
+    SignInRule,
 };
 use serde_json::Value;
 
@@ -14,7 +14,7 @@ use crate::{
     http::{
         handlers::{
             promotion,
-            sign_in::{providers::to_api_provider, settings},
+            sign_in::providers::to_api_provider,
             staged::{
                 declarations::stored_rule, enforcement::to_api_enforcement, judge,
                 options::to_api_policy,
@@ -29,7 +29,6 @@ use crate::{
 
 /// The installation with its secrets.
 pub fn describe(state: &ClusterState) -> api::Installation {
-    let access = state.access_settings();
     let fleets = state
         .fleets()
         .map(|fleet| (fleet.name.to_string(), fleet_definition(state, &fleet.name)));
@@ -49,7 +48,7 @@ pub fn describe(state: &ClusterState) -> api::Installation {
         .sign_in_rules()
         .map(|(name, stored)| (name.clone(), rule(stored)));
     api::Installation {
-        access: (access != AccessSettings::default()).then(|| settings::to_api_settings(access)),
+        access: None,
         fleets: fleets.collect(),
         destinations: destinations.collect(),
         sign_in_providers: providers.collect(),

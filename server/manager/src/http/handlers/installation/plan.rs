@@ -113,7 +113,6 @@ pub fn plan(
 /// The keys that lead to a resource in the document.
 fn place(resource: &ResourceKey) -> Vec<&str> {
     match resource {
-        ResourceKey::AccessSettings => vec!["access"],
         ResourceKey::RuleCombination => vec!["combine_sign_in_rules"],
         ResourceKey::Fleet(fleet) => vec!["fleets", fleet.as_str()],
         ResourceKey::Policy(fleet) => vec!["fleets", fleet.as_str(), "policy"],
@@ -129,7 +128,8 @@ fn place(resource: &ResourceKey) -> Vec<&str> {
         ResourceKey::SignInProvider(name) => vec!["sign_in_providers", name],
         ResourceKey::SignInRule(name) => vec!["sign_in_rules", name],
         // The document has none of these.
-        ResourceKey::Freeze(_)
+        ResourceKey::AccessSettings
+        | ResourceKey::Freeze(_)
         | ResourceKey::Silence(_)
         | ResourceKey::License
         | ResourceKey::Composition(_)
@@ -193,10 +193,7 @@ impl Planner<'_> {
             )?;
         }
         if let Some(access) = desired.access {
-            self.add(
-                ResourceKey::AccessSettings,
-                Ok(settings::set_command(access)),
-            )?;
+            settings::validate(access).map_err(|error| invalid("access", detail(error)))?;
         }
         Ok(())
     }

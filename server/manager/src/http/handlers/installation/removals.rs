@@ -10,7 +10,7 @@ use crate::http::{handlers::staged::declarations, path::parse_fleet_name};
 use crate::http::{
     handlers::{
         objectives, promotion,
-        sign_in::{providers, rules, settings},
+        sign_in::{providers, rules},
         staged::enforcement,
         teams,
     },
@@ -54,12 +54,6 @@ pub fn removals(
                 destination_removal(name),
             ));
         }
-    }
-    if current.access.is_some() && desired.access.is_none() {
-        removals.push((
-            ResourceKey::AccessSettings,
-            settings::set_command(api::AccessSettings::default()),
-        ));
     }
     for (name, definition) in &current.fleets {
         let fleet = parse_fleet_name(name)?;

@@ -83,7 +83,7 @@ pub async fn set(
     write
         .caller
         .with_all_grants()
-        .require_visible(Some(&rule.from))?;
+        .require_in_scope(Some(&rule.from))?;
     let command = set_command(&fleet, Some(rule), &write.caller.name);
     let written = write
         .set(ResourceKey::PromotionRule(fleet), &body, command)

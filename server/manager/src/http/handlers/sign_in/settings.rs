@@ -1,8 +1,8 @@
-//! Handlers for the group-wide settings of tokens.
+//! Handlers for the group-wide settings of tokens. Their one value is fixed.
 
 use axum::{body::Bytes, response::Response};
 use krakend_api as api;
-use krakend_domain::{AccessSettings, Command, IdentityCommand, ResourceKey};
+use krakend_domain::{AccessSettings, IdentityCommand, ResourceKey};
 
 use super::identity_command;
 use crate::http::{
@@ -12,16 +12,12 @@ use crate::http::{
     resource::{ResourceRead, WriteRequest},
 };
 
-pub fn to_api_settings(settings: AccessSettings) -> api::AccessSettings {
-    api::AccessSettings {
-        isolate_fleet_tokens: settings.isolates_fleet_tokens,
+pub fn validate(settings: api::AccessSettings) -> Result<(), ApiError> {
+    if settings.isolate_fleet_tokens {
+        return Ok(());
     }
-}
-
-pub fn set_command(settings: api::AccessSettings) -> Command {
-    identity_command(IdentityCommand::SetAccessSettings(AccessSettings {
-        isolates_fleet_tokens: settings.isolate_fleet_tokens,
-    }))
+    let detail = "`isolate_fleet_tokens` cannot be false: to let a token read all fleets, give it the grant viewer for all";
+    Err(ApiError::bad_request("bad-limits", detail))
 }
 
 /// Get the group-wide settings for tokens
@@ -33,15 +29,17 @@ pub fn set_command(settings: api::AccessSettings) -> Command {
     responses((status = 200, body = api::AccessSettings)),
 )]
 pub async fn show(read: ResourceRead) -> Result<Response, ApiError> {
-    read.show(ResourceKey::AccessSettings, |state| {
-        Some(to_api_settings(state.access_settings()))
+    read.show(ResourceKey::AccessSettings, |_| {
+        Some(api::AccessSettings {
+            isolate_fleet_tokens: true,
+        })
     })
     .await
 }
 
 /// Replace the group-wide settings for tokens
 ///
-/// They apply to existing tokens at once. Needs feature level 13.
+/// Only managers of 0.4.0 follow them. Needs feature level 13.
 #[utoipa::path(
     put,
     path = "/v1/access-settings",
@@ -51,7 +49,10 @@ pub async fn show(read: ResourceRead) -> Result<Response, ApiError> {
     responses((status = 204, description = "The settings are stored")),
 )]
 pub async fn set(write: WriteRequest, body: Bytes) -> Result<Response, ApiError> {
-    let command = set_command(parse_json_object(&body, "{\"isolate_fleet_tokens\"}")?);
+    validate(parse_json_object(&body, "{\"isolate_fleet_tokens\"}")?)?;
+    let command = identity_command(IdentityCommand::SetAccessSettings(AccessSettings {
+        isolates_fleet_tokens: true,
+    }));
     let written = write
         .set(ResourceKey::AccessSettings, &body, command)
         .await?;

@@ -52,9 +52,9 @@ pub async fn query(
     let view = read_state(&api, &read, &[WatchTopic::Statistics]).await?;
     query.infer_fleet(&view.state);
     let mut parsed = parse_query(query.clone(), &view.state, now)?;
-    caller.require_visible(Some(&parsed.fleet))?;
+    caller.require_in_scope(Some(&parsed.fleet))?;
     if let Some(node) = parsed.node.and_then(|id| view.state.node(id)) {
-        caller.require_visible(Some(&node.fleet))?;
+        caller.require_in_scope(Some(&node.fleet))?;
     }
     let state = view.state.clone();
     let from_leader = match parsed.fit_to_retention(&state, query.step.is_some()) {
