@@ -153,6 +153,18 @@ fn audit_record_hash(record: &Value) -> Result<String> {
     for key in ["request", "idempotency_key", "before", "after"] {
         put(string(&record[key]));
     }
+    let list = |key: &str| record[key].as_array().cloned().unwrap_or_default();
+    put(Some(list("teams").len().to_string()));
+    for team in list("teams") {
+        put(string(&team));
+    }
+    put(Some(list("served_changes").len().to_string()));
+    for change in list("served_changes") {
+        put(string(&change["id"]));
+        put(string(&change["team"]));
+        put(change["version"].as_u64().map(|number| number.to_string()));
+        put(string(&change["commit"]));
+    }
     let hash = Sha256::digest(text.as_bytes());
     Ok(hex::encode(hash))
 }

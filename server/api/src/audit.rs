@@ -31,10 +31,10 @@ pub struct AuditRecord {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub trail: Option<String>,
-    /// The teams that it concerns. Not part of the hash.
+    /// The teams that it concerns.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub teams: Vec<String>,
-    /// The changes that went into service in `fleet` at this time. Not part of the hash.
+    /// The changes that went into service in `fleet` at this time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub served_changes: Vec<ServedChange>,
 }

@@ -6,7 +6,9 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use crate::table::{FirstFormat, Format};
-use crate::{ChangeId, Digest, FleetName, Millis, RIGHTS_LEVEL, TokenId, TokenRole};
+use crate::{
+    ChangeId, Digest, FleetName, Millis, RIGHTS_LEVEL, SAFE_DEFAULTS_LEVEL, TokenId, TokenRole,
+};
 
 /// One record of an append-only audit trail.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,8 +28,7 @@ pub struct AuditRecord {
     pub after: Option<String>,
     /// SHA-256 over the previous record's hash and this record's other fields.
     pub hash: Digest,
-    /// The teams that it concerns. Released verifiers know neither this field nor the next, so the
-    /// hash leaves them out.
+    /// The teams that it concerns.
     pub teams: Vec<String>,
     /// The changes that went into service with this log entry.
     pub served: Vec<ServedChange>,
@@ -158,6 +159,23 @@ pub struct AuditChainError {
     pub computed: Digest,
 }
 
+/// The fields that a record's hash covers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AuditHashFormat {
+    /// All but `teams` and `served`.
+    Legacy,
+    Complete,
+}
+
+impl AuditHashFormat {
+    pub(crate) fn at_level(feature_level: u32) -> Self {
+        if feature_level < SAFE_DEFAULTS_LEVEL {
+            return Self::Legacy;
+        }
+        Self::Complete
+    }
+}
+
 impl AuditRecord {
     /// The action of an entry that only put changes into service.
     pub const SERVE_ACTION: &str = "serve";
@@ -168,7 +186,7 @@ impl AuditRecord {
     /// Computes the record's hash: SHA-256 over netstrings (`length:text,`) of the previous hash in hexadecimal, followed by the
     /// record's fields as the API shows them, with times in milliseconds. An absent field is a single `-`. This format lets third
     /// parties verify the chain from an export.
-    pub fn chain_hash(&self, previous: &Digest) -> Digest {
+    pub fn chain_hash(&self, previous: &Digest, format: AuditHashFormat) -> Digest {
         // Buffer the input first, because many small hasher updates cost more than hashing the blocks.
         let mut chain = String::with_capacity(512);
         let mut append = |text: Option<&str>| match text {
@@ -194,6 +212,20 @@ impl AuditRecord {
         append(self.idempotency_key.as_deref());
         append(self.before.as_deref());
         append(self.after.as_deref());
+        if format == AuditHashFormat::Complete {
+            // Empty lists are counted too, so that no such record verifies in the legacy format.
+            append(Some(&self.teams.len().to_string()));
+            for team in &self.teams {
+                append(Some(team));
+            }
+            append(Some(&self.served.len().to_string()));
+            for change in &self.served {
+                append(Some(&change.id.to_string()));
+                append(change.team.as_deref());
+                append(change.version.map(|number| number.to_string()).as_deref());
+                append(change.commit.as_deref());
+            }
+        }
         Digest(Sha256::digest(chain).into())
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+use crate::audit::AuditHashFormat;
 use crate::{
     AuditActor, AuditAnchor, AuditChainError, AuditRecord, Digest, FleetName, Millis, RecordKey,
 };
@@ -112,22 +113,44 @@ impl AuditChain {
     pub fn verify(&self) -> Result<Digest, AuditChainError> {
         let mut previous = self.anchor.hash;
         for record in self.records.values() {
-            let computed = record.chain_hash(&previous);
-            if computed != record.hash {
+            let computed = record.chain_hash(&previous, AuditHashFormat::Complete);
+            if computed != record.hash
+                && record.chain_hash(&previous, AuditHashFormat::Legacy) != record.hash
+            {
                 return Err(AuditChainError {
                     index: record.index,
                     stored: record.hash,
                     computed,
                 });
             }
-            previous = computed;
+            previous = record.hash;
         }
         Ok(previous)
     }
 
+    /// Changes the newest record, which has this index, and computes its hash again.
+    pub(crate) fn amend(
+        &mut self,
+        index: u64,
+        format: AuditHashFormat,
+        amend: impl FnOnce(&mut AuditRecord),
+    ) {
+        let previous = self.hash_before(index);
+        if let Some(record) = self.records.get_mut(&index) {
+            let record = Arc::make_mut(record);
+            amend(record);
+            record.hash = record.chain_hash(&previous, format);
+        }
+    }
+
     /// Chains and stores a record. Returns the index of the record that it displaces.
-    pub(crate) fn append(&mut self, mut record: AuditRecord, limit: usize) -> Option<u64> {
-        record.hash = record.chain_hash(&self.head());
+    pub(crate) fn append(
+        &mut self,
+        mut record: AuditRecord,
+        format: AuditHashFormat,
+        limit: usize,
+    ) -> Option<u64> {
+        record.hash = record.chain_hash(&self.head(), format);
         self.records.insert(record.index, Arc::new(record));
         if self.records.len() <= limit {
             return None;

@@ -7,7 +7,8 @@ use super::{ApplyTransaction, ClusterState, summary};
 use crate::{
     AuditActor, AuditChain, AuditChannel, AuditRecord, AuditTrail, Change, Command, CommandError,
     CommandOutput, Digest, FleetName, IDENTITY_LEVEL, Millis, NodeState, ObservedRequest,
-    RIGHTS_LEVEL, ServedChange, audit::sanitize_text,
+    RIGHTS_LEVEL, ServedChange,
+    audit::{AuditHashFormat, sanitize_text},
 };
 
 impl ClusterState {
@@ -127,15 +128,14 @@ impl ApplyTransaction<'_> {
         });
     }
 
-    /// Sets fields of this entry's record that its hash leaves out.
+    /// Sets fields of this entry's record that are known only after it was appended.
     fn annotate_audit_record(&mut self, annotate: impl FnOnce(&mut AuditRecord)) {
         if self.state.meta.feature_level < RIGHTS_LEVEL {
             return;
         }
+        let format = AuditHashFormat::at_level(self.state.meta.feature_level);
         let writes = self.state.audit_chain_mut(AuditTrail::Writes);
-        if let Some(record) = writes.records.get_mut(&self.index) {
-            annotate(Arc::make_mut(record));
-        }
+        writes.amend(self.index, format, annotate);
     }
 
     pub(super) fn apply_record_request(&mut self, request: &ObservedRequest) -> CommandOutput {
@@ -177,8 +177,9 @@ impl ApplyTransaction<'_> {
             teams: Vec::new(),
             served: Vec::new(),
         };
+        let format = AuditHashFormat::at_level(self.state.meta.feature_level);
         let chain = self.state.audit_chain_mut(trail);
-        let pruned = chain.append(record, trail.max_records());
+        let pruned = chain.append(record, format, trail.max_records());
         self.mark_changed(trail.record_key(self.index));
         if let Some(index) = pruned {
             self.mark_changed_quietly(trail.record_key(index));

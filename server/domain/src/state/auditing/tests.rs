@@ -2,6 +2,7 @@
 
 use uuid::Uuid;
 
+use crate::audit::AuditHashFormat;
 use crate::{
     AuditActor, AuditChain, AuditChannel, AuditRecord, AuditTrail, ClusterState, Command,
     CommandError, CommandOutput, Digest, FleetName, LogEntry, NodeId, NodeRegistration, NodeState,
@@ -220,6 +221,51 @@ fn the_chain_holds_after_a_restart_and_breaks_where_anything_was_changed() {
 }
 
 #[test]
+fn the_hash_covers_teams_and_served_changes_after_a_raise_and_older_records_still_verify() {
+    let mut group = TestCluster::bootstrapped();
+    for level in [crate::RIGHTS_LEVEL, crate::SAFE_DEFAULTS_LEVEL] {
+        let by = String::from("admin");
+        group.apply_ok(Command::RaiseFeatureLevel {
+            level,
+            by: by.clone(),
+        });
+        let command = crate::TeamCommand::SetTeam {
+            name: format!("team-{level}"),
+            team: Some(crate::Team::default()),
+            by,
+        };
+        group.apply_ok(audited(command.in_fleet(&FleetName::default_fleet())));
+    }
+    assert!(writes(&group.state).verify().is_ok());
+    let with_team = group.index;
+    group.apply_ok(audited(create_fleet("a")));
+    let served = crate::ServedChange {
+        id: "1".parse().expect("an id"),
+        team: None,
+        version: Some(1),
+        commit: None,
+    };
+    let verify_after = |index: u64, tamper: &dyn Fn(&mut AuditRecord)| {
+        let mut chain = writes(&group.state).clone();
+        let record = chain.records.get_mut(&index).expect("a record");
+        tamper(std::sync::Arc::make_mut(record));
+        chain.verify().map_err(|error| error.index)
+    };
+    assert_eq!(
+        verify_after(with_team, &|record| record.teams.clear()),
+        Err(with_team)
+    );
+    assert_eq!(
+        verify_after(group.index, &|record| record.teams.push("orders".into())),
+        Err(group.index)
+    );
+    assert_eq!(
+        verify_after(group.index, &|record| record.served.push(served.clone())),
+        Err(group.index)
+    );
+}
+
+#[test]
 fn the_chain_still_verifies_after_the_oldest_records_are_pruned() {
     let mut group = TestCluster::bootstrapped();
     group.apply_ok(audited(create_fleet("one")));
@@ -231,7 +277,7 @@ fn the_chain_still_verifies_after_the_oldest_records_are_pruned() {
     {
         let mut next = record.clone();
         next.index = index;
-        next.hash = next.chain_hash(&writes(&group.state).head());
+        next.hash = next.chain_hash(&writes(&group.state).head(), AuditHashFormat::Legacy);
         group
             .state
             .audit_chain_mut(AuditTrail::Writes)

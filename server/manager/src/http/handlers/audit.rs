@@ -240,7 +240,8 @@ pub async fn list(
 ///
 /// `hash` is the SHA-256 over netstrings (`length:text,`; a single `-` if the field is absent) of previous_hash, index, time in
 /// milliseconds, action, subject, fleet, actor.token_id, actor.name, actor.role, actor.address, actor.via, request,
-/// idempotency_key, before, after.
+/// idempotency_key, before, after, the number of teams, each team, the number of served_changes, and the id, team, version and
+/// commit of each. For a record from below feature level 15, the input ends with `after`.
 #[utoipa::path(
     get,
     path = "/v1/audit/export",
