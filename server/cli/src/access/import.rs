@@ -9,7 +9,10 @@ use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
 use super::ChangeArgs;
-use crate::{client::ApiClient, data_file, input::read_file, output::OutputFormat, tables::plural};
+use crate::{
+    client::ApiClient, data_file, fleet_lookup::find_fleet, input::read_file, output::OutputFormat,
+    tables::plural,
+};
 
 /// The API's limit for one request.
 const BATCH_SIZE: usize = 1_000;
@@ -57,9 +60,26 @@ pub(super) async fn run(
             total.ended.join(", ")
         );
     }
+    // The keys are stored, so a failed lookup must not fail the command.
+    if let Ok(fleet) = find_fleet(client, &change.fleet).await
+        && runs_krakend(&fleet)
+    {
+        krakend_log::print_stderr!(
+            "warning: these keys have no effect on KrakenD, for which fleet {0} is set up: switch it with `fleets gateway embedded --fleet {0}`",
+            fleet.name
+        );
+    }
     change
         .finish((client, output), &total, total.revision, text)
         .await
+}
+
+/// Only the embedded gateway knows the keys that the group manages.
+fn runs_krakend(fleet: &api::Fleet) -> bool {
+    if fleet.running_gateways.is_empty() {
+        return fleet.gateway == Some(api::GatewayKind::Krakend);
+    }
+    fleet.running_gateways.contains(&api::GatewayKind::Krakend)
 }
 
 fn parse(text: &str, ttl_s: Option<u64>) -> anyhow::Result<Vec<api::ImportedApiKey>> {
@@ -221,6 +241,24 @@ fn has_only_fields(object: &Value, known: &[&str]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_nodes_decide_whether_a_fleet_runs_krakend_and_its_declaration_only_without_them() {
+        use api::GatewayKind::{Embedded, Krakend};
+        for (gateway, running_gateways, expected) in [
+            (None, vec![], false),
+            (Some(Krakend), vec![], true),
+            (Some(Krakend), vec![Embedded], false),
+            (None, vec![Krakend, Embedded], true),
+        ] {
+            let fleet = api::Fleet {
+                gateway,
+                running_gateways,
+                ..api::Fleet::default()
+            };
+            assert_eq!(runs_krakend(&fleet), expected, "{fleet:?}");
+        }
+    }
 
     const ABC: &str = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
 

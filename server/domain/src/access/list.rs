@@ -20,6 +20,16 @@ pub struct AccessList {
     revocations_by_id: OrdMap<u64, Arc<AccessRecord>>,
     /// The keys and the revocations that have an end, by [`AccessEntry::prune_ms`](super::AccessEntry::prune_ms).
     by_prune_time: [OrdSet<(Millis, Digest)>; 2],
+    /// The same for the keys that the group has generated.
+    generated_by_prune_time: OrdSet<(Millis, Digest)>,
+}
+
+/// The keys that may be pruned once they have ended. An imported key may have a copy in a
+/// configuration, which only its entry overrides.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum PrunableKeys {
+    All,
+    Generated,
 }
 
 /// It outlives its fleet, so that a new fleet with the same name repeats no revision.
@@ -115,8 +125,15 @@ impl AccessList {
     }
 
     /// The revocations and then the keys that have an end, each kind by that time.
-    pub(crate) fn by_end(&self) -> [impl Iterator<Item = &Arc<AccessRecord>>; 2] {
-        let indexes = self.by_prune_time.each_ref();
+    pub(crate) fn by_end(
+        &self,
+        keys: PrunableKeys,
+    ) -> [impl Iterator<Item = &Arc<AccessRecord>>; 2] {
+        let [revocations, all_keys] = &self.by_prune_time;
+        let indexes = match keys {
+            PrunableKeys::All => [revocations, all_keys],
+            PrunableKeys::Generated => [revocations, &self.generated_by_prune_time],
+        };
         indexes.map(|index| index.iter().filter_map(|it| self.records.get(&it.1)))
     }
 
@@ -129,6 +146,11 @@ impl AccessList {
         };
         let index = &mut self.by_prune_time[usize::from(entry.key_name().is_some())];
         index.extend(entry.prune_ms().map(|at| (at, entry.digest)));
+        if let Some(at) = entry.prune_ms()
+            && !record.suffix.is_empty()
+        {
+            self.generated_by_prune_time.insert((at, entry.digest));
+        }
         self.by_revision.insert(record.revision, record.clone());
         self.records.insert(entry.digest, record);
     }
@@ -143,6 +165,7 @@ impl AccessList {
         };
         if let Some(at) = record.entry.prune_ms() {
             self.by_prune_time[usize::from(name.is_some())].remove(&(at, *digest));
+            self.generated_by_prune_time.remove(&(at, *digest));
         }
         self.by_revision.remove(&record.revision);
         Some(record)

@@ -15,6 +15,7 @@ use sha2::{Digest as _, Sha256};
 use crate::{Digest, HOUR_MS, Millis};
 
 pub use command::{AccessChange, AccessCommand, NewApiKey};
+pub(crate) use list::PrunableKeys;
 pub use list::{AccessList, AccessListMeta, RecoveredEntries};
 pub(crate) use planner::AccessPlanner;
 

@@ -153,6 +153,32 @@ fn a_node_gets_only_changes_unless_one_that_it_missed_is_pruned() {
 }
 
 #[test]
+fn a_revoked_key_is_pruned_only_if_the_group_has_generated_it() {
+    let mut group = TestCluster::bootstrapped();
+    let generated = NewApiKey {
+        suffix: "wxyz".into(),
+        ..key("generated", "b")
+    };
+    let creation = AccessChange::CreateKey {
+        key: generated,
+        nonce: Uuid::nil(),
+    };
+    for change in [
+        import("imported", "a"),
+        creation,
+        revoke("imported"),
+        revoke("generated"),
+    ] {
+        apply(&mut group, change).unwrap();
+    }
+    group.now += ENDED_KEY_RETENTION_MS;
+    group.state.meta.time_ms = group.now;
+    group.advance(MINUTE_MS);
+    assert!(list(&group).get(&api_key_digest(b"a")).is_some());
+    assert!(list(&group).get(&api_key_digest(b"b")).is_none());
+}
+
+#[test]
 fn a_restore_takes_lost_restrictions_from_a_node_but_no_access() {
     let mut group = TestCluster::bootstrapped();
     for (name, text) in [("revoked", "a"), ("rotated", "b"), ("untouched", "c")] {

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{ApplyTransaction, ClusterState};
-use crate::access::AccessPlanner;
+use crate::access::{AccessPlanner, PrunableKeys};
 use crate::{
     ACCESS_LEVEL, AccessChange, AccessCommand, AccessEntry, AccessList, AccessRecord, ApiKeyUsage,
     CommandError, CommandOutput, Digest, FleetName, GatewayKind, MAX_ACCESS_ENTRIES, Millis,
-    NewApiKey, RecordKey, RecoveredEntries,
+    NewApiKey, RecordKey, RecoveredEntries, SAFE_DEFAULTS_LEVEL,
 };
 
 /// One tick prunes at most this many entries of a fleet, so that it stays short.
@@ -146,7 +146,7 @@ impl ApplyTransaction<'_> {
         let digests: BTreeSet<_> = records.iter().map(|it| it.entry.digest).collect();
         let added = digests.iter().filter(|it| list.get(it).is_none()).count();
         let excess = (list.records.len() + added).saturating_sub(MAX_ACCESS_ENTRIES);
-        let ended = list.by_end().into_iter();
+        let ended = list.by_end(self.prunable_keys()).into_iter();
         let ended = ended.flat_map(|kind| kind.take_while(|it| !it.entry.is_active(now)));
         let ended = ended.map(|it| it.entry.digest);
         let ended: Vec<_> = ended
@@ -177,6 +177,13 @@ impl ApplyTransaction<'_> {
         }
         self.mark_changed(RecordKey::AccessList(fleet.clone()));
         Ok(())
+    }
+
+    fn prunable_keys(&self) -> PrunableKeys {
+        if self.state.meta.feature_level < SAFE_DEFAULTS_LEVEL {
+            return PrunableKeys::All;
+        }
+        PrunableKeys::Generated
     }
 
     fn remove_access_records(&mut self, fleet: &FleetName, digests: Vec<Digest>) {
@@ -216,7 +223,7 @@ impl ApplyTransaction<'_> {
     pub(super) fn prune_access_lists(&mut self) {
         let now = self.now;
         for (fleet, list) in &self.state.access_lists.clone() {
-            let due = list.by_end().into_iter();
+            let due = list.by_end(self.prunable_keys()).into_iter();
             let due = due.flat_map(|kind| kind.take_while(|it| it.entry.prune_ms() <= Some(now)));
             let due = due.take(MAX_PRUNED_PER_TICK).map(|it| it.entry.digest);
             self.remove_access_records(fleet, due.collect());

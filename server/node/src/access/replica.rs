@@ -106,8 +106,8 @@ impl AccessReplica {
         own.is_some_and(|it| it.is_lost_restriction(restored, now)) && self.retained.insert(digest)
     }
 
-    /// Removes the entries that the group has pruned too. It goes by the time of the newest change, because this machine's clock
-    /// may be wrong.
+    /// Removes the revocations that the group has pruned too. It goes by the time of the newest change, because this machine's
+    /// clock may be wrong. An ended key stays while there is room, because it may override a copy in the configuration.
     pub fn prune(&mut self) -> Vec<AccessEntry> {
         let now = self
             .entries
@@ -117,7 +117,8 @@ impl AccessReplica {
             .unwrap_or(0);
         let is_overfull = self.entries.len() > 2 * MAX_ACCESS_ENTRIES;
         let pruned = self.entries.extract_if(|digest, entry| {
-            let is_due = entry.prune_ms().is_some_and(|it| it <= now)
+            let is_due = (entry.key_name().is_none()
+                && entry.prune_ms().is_some_and(|it| it <= now))
                 || (is_overfull && !entry.is_active(now));
             is_due && !self.retained.contains(digest)
         });
@@ -142,6 +143,20 @@ pub(super) mod tests {
             cancelled_ms,
             changed_ms: cancelled_ms.unwrap_or(1),
         }
+    }
+
+    #[test]
+    fn a_revoked_key_outlasts_an_ended_revocation() {
+        const YEAR_MS: Millis = 365 * 86_400_000;
+        let mut replica = AccessReplica::default();
+        for entry in [
+            key(1, Some(1)),
+            revocation(2, Some(1)),
+            key(3, Some(YEAR_MS)),
+        ] {
+            replica.entries.insert(entry.digest, entry);
+        }
+        assert_eq!(replica.prune(), [revocation(2, Some(1))]);
     }
 
     pub fn revocation(id: u8, cancelled_ms: Option<Millis>) -> AccessEntry {
