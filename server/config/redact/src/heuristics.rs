@@ -87,7 +87,7 @@ pub fn is_suspicious(word: &str) -> bool {
         && rare_pairs * 100 >= word.len() * SUSPICIOUS_PERCENT
 }
 
-fn is_uuid(word: &str) -> bool {
+pub fn is_uuid(word: &str) -> bool {
     let parts = word.split('-').map(str::len);
     parts.eq(UUID_GROUP_LENGTHS) && word.bytes().all(|it| it.is_ascii_hexdigit() || it == b'-')
 }

@@ -7,6 +7,7 @@ use super::{
     SecretReplacer,
     heuristics::{is_key_file_path, is_reference, is_suspicious},
     is_placeholder,
+    literals::{Member, Position},
     names::{is_secret_name, may_name_secret},
     text::{SecretDetectionMode, redact},
 };
@@ -61,27 +62,38 @@ enum ValueSensitivity {
 /// Replaces each secret with the result of `replace`. This covers values at known secret positions or under a name that indicates
 /// a secret, values that look like secrets, and secrets embedded in strings.
 pub fn redact_json(document: &mut Value, replace: SecretReplacer<'_>) {
-    redact_value(document, "", ValueSensitivity::Unknown, replace);
+    redact_value(document, "", ValueSensitivity::Unknown, None, replace);
 }
 
+/// Like [`redact_json`], for a reader who may see no secret. It also replaces each literal where credentials go: in headers,
+/// queries, Martian modifiers, Lua and CEL.
+pub fn redact_configuration(document: &mut Value, replace: SecretReplacer<'_>) {
+    let position = Some(Position::Elsewhere);
+    redact_value(document, "", ValueSensitivity::Unknown, position, replace);
+}
+
+/// Without a `position`, only recognisable secrets are replaced.
 fn redact_value(
     value: &mut Value,
     name: &str,
     sensitivity: ValueSensitivity,
+    position: Option<Position>,
     replace: SecretReplacer<'_>,
 ) {
     match value {
         Value::String(text) => {
-            if let Some(redacted) = redact_string(text, sensitivity, replace) {
+            if let Some(redacted) = redact_string(text, sensitivity, position, replace) {
                 *text = redacted;
             }
         }
-        Value::Number(number) if sensitivity == ValueSensitivity::Secret => {
+        Value::Number(number)
+            if sensitivity == ValueSensitivity::Secret || position == Some(Position::Value) =>
+        {
             *value = replace(&number.to_string()).into()
         }
         Value::Array(items) => {
             for item in items {
-                redact_value(item, name, sensitivity, replace);
+                redact_value(item, name, sensitivity, position, replace);
             }
         }
         Value::Object(map) => {
@@ -89,6 +101,7 @@ fn redact_value(
             let secret_options =
                 NamespaceSpec::find(name).map_or(&[][..], |spec| spec.secret_options);
             let is_jwk = map.contains_key("kty");
+            let is_pair = PAIR_NAME_KEYS.iter().any(|key| map.contains_key(*key));
             for (key, value) in map {
                 let key = key.as_str();
                 let sensitivity = match sensitivity {
@@ -105,7 +118,13 @@ fn redact_value(
                     _ if secret_options.contains(&key) => ValueSensitivity::Secret,
                     _ => sensitivity_of(key),
                 };
-                redact_value(value, key, sensitivity, replace);
+                let member = Member {
+                    key,
+                    is_object: value.is_object(),
+                    is_pair_value: is_pair && PAIR_VALUE_KEYS.contains(&key),
+                };
+                let position = position.map(|position| position.of_member(member));
+                redact_value(value, key, sensitivity, position, replace);
             }
         }
         Value::Null | Value::Bool(_) | Value::Number(_) => {}
@@ -115,6 +134,7 @@ fn redact_value(
 fn redact_string(
     text: &str,
     sensitivity: ValueSensitivity,
+    position: Option<Position>,
     replace: SecretReplacer<'_>,
 ) -> Option<String> {
     let mode = match sensitivity {
@@ -127,7 +147,10 @@ fn redact_string(
         ValueSensitivity::Public => SecretDetectionMode::Public,
         ValueSensitivity::MaybeSecret | ValueSensitivity::Unknown => SecretDetectionMode::Document,
     };
-    Some(redact(text, mode, replace))
+    Some(match position {
+        Some(position) => position.redact(text, mode, replace),
+        None => redact(text, mode, replace),
+    })
 }
 
 fn sensitivity_of(name: &str) -> ValueSensitivity {

@@ -1,16 +1,18 @@
 //! Detects and redacts secrets in configurations and in text about them. All code that displays such content uses these rules.
 //!
 //! Detection relies on names, on the appearance of values, and on their position. It cannot recognise a secret that is named `x`
-//! and looks like an ordinary word.
+//! and looks like an ordinary word, so [`redact_configuration`] also hides every literal where credentials go.
 
 mod heuristics;
 mod json;
+mod literals;
 mod names;
+mod script;
 #[cfg(test)]
 mod tests;
 mod text;
 
-pub use json::{find_placeholders, push_token, redact_json};
+pub use json::{find_placeholders, push_token, redact_configuration, redact_json};
 pub use names::{is_secret_name, is_secret_parameter, may_name_secret};
 pub use text::redact_text;
 
@@ -50,9 +52,11 @@ pub fn without_secrets(text: &str) -> String {
 /// are kept: an endpoint's parameters, short numbers and short lower-case words, which tell backends such as `?action=list` apart.
 pub fn redact_url_pattern(pattern: &str) -> String {
     let pattern = without_secrets(pattern);
+    let hide_uuids = |path| literals::redact_uuids(path, &mut |_| placeholder(None));
     let Some((path, query)) = pattern.split_once('?') else {
-        return pattern;
+        return hide_uuids(&pattern);
     };
+    let path = hide_uuids(path);
     let is_plain = |value: &str| {
         let is_word = |it: &str| it.len() <= 16 && it.bytes().all(|it| it.is_ascii_lowercase());
         let is_number = |it: &str| it.len() <= 4 && it.bytes().all(|it| it.is_ascii_digit());

@@ -181,6 +181,8 @@ fn a_url_pattern_keeps_only_plain_query_values() {
     );
     let without_values = crate::redact_url_pattern("/a?wsdl&Zx81kQ");
     assert_eq!(without_values, "/a?wsdl&(hidden secret)");
+    let with_uuid = crate::redact_url_pattern("/a/3f2b8c1e-5d4a-4e6f-9a7b-000000000001");
+    assert_eq!(with_uuid, "/a/(hidden secret)");
 }
 
 #[test]

@@ -34,7 +34,7 @@ pub use files::{file_diffs, list_lines};
 pub use impact::impact;
 pub use normalized::NormalizedDocument;
 pub use protections::protection_changes;
-pub use redaction::redact_secrets;
+pub use redaction::{Redaction, redact_secrets};
 pub use text::unified;
 
 /// A structural difference.

@@ -3,7 +3,7 @@
 use krakend_api::ChangeKind;
 use serde_json::{Value, json};
 
-use super::{redact_secrets, structural, unified};
+use super::{Redaction, redact_secrets, structural, unified};
 
 fn backend(path: &str, host: &str) -> Value {
     json!({"url_pattern": path, "host": [host]})
@@ -129,7 +129,7 @@ fn the_text_shows_the_whole_document_and_is_empty_where_nothing_differs() {
 fn a_hidden_secret_can_be_seen_to_differ_and_not_what_it_is() {
     let mut old = json!({"a": {"client_secret": "one"}, "b": {"password": "one"}});
     let mut new = json!({"a": {"client_secret": "two"}, "b": {"password": "one"}});
-    redact_secrets(&mut old, &mut new);
+    redact_secrets(&mut old, &mut new, Redaction::Literals);
     let diff_lines = diff_lines(&old, &new);
     assert_eq!(
         diff_lines,

@@ -104,7 +104,7 @@ pub async fn between(
         require_fleet(state, &other)?;
         if !caller.may_read_source(&other, None) {
             request.hides_secrets = true;
-            request.shows_files = false;
+            request.may_inspect = false;
         }
         request.from = query.from.unwrap_or(state.serving_version(&fleet));
         request.to = query.to.or(Some(state.serving_version(&other)));

@@ -13,7 +13,7 @@ use krakend_api as api;
 use krakend_domain::{
     ClusterState, Command, FleetName, Owner, ResourceKey, Team, TeamCommand, WatchTopic,
 };
-use krakend_redact::{placeholder, redact_json};
+use krakend_redact::{placeholder, redact_configuration};
 use krakend_teams::{is_team_name, normalize_team};
 use serde::Deserialize;
 use serde_json::Value;
@@ -121,11 +121,24 @@ pub fn to_api_grant(team: &Team) -> api::TeamGrant {
     }
 }
 
-fn to_api_team(state: &ClusterState, fleet: &FleetName, name: &str, team: &Team) -> api::Team {
+fn to_api_team(
+    state: &ClusterState,
+    caller: &ApiCaller,
+    fleet: &FleetName,
+    name: &str,
+    team: &Team,
+) -> api::Team {
     let owner = Owner::Team(name.into());
+    let mut grant = to_api_grant(team);
+    if !caller.may_inspect_team(fleet, name) {
+        // A namespace's name decides which of its options hold credentials.
+        let mut required = Value::from_iter(grant.required);
+        redact_configuration(&mut required, &mut |_| placeholder(None));
+        grant.required = serde_json::from_value(required).unwrap_or_default();
+    }
     api::Team {
         name: name.into(),
-        grant: to_api_grant(team),
+        grant,
         serving_publication: state
             .serving_change(fleet, &owner)
             .map(|change| change.id.number()),
@@ -148,6 +161,7 @@ fn to_api_team(state: &ClusterState, fleet: &FleetName, name: &str, team: &Team)
 )]
 pub async fn list(
     State(api): State<Arc<ApiContext>>,
+    caller: ApiCaller,
     FleetPath(fleet): FleetPath,
     Query(query): Query<IdCursorQuery<String>>,
     read: ReadOptions,
@@ -157,7 +171,7 @@ pub async fn list(
     let (page, next_cursor) = query.page(view.state.teams(&fleet), |(name, _)| String::clone(name));
     let teams = page
         .into_iter()
-        .map(|(name, team)| to_api_team(&view.state, &fleet, name, team));
+        .map(|(name, team)| to_api_team(&view.state, &caller, &fleet, name, team));
     let body = api::TeamList {
         teams: teams.collect(),
         next_cursor,
@@ -175,11 +189,13 @@ pub async fn list(
 )]
 pub async fn show(
     FleetItemPath(fleet, name): FleetItemPath,
+    caller: ApiCaller,
     read: ResourceRead,
 ) -> Result<Response, ApiError> {
     read.show(ResourceKey::Team(fleet.clone(), name.clone()), |state| {
         Some(to_api_team(
             state,
+            &caller,
             &fleet,
             &name,
             state.team(&fleet, &name)?,
@@ -264,7 +280,7 @@ pub async fn endpoints(
     let composer = FleetComposer::new(&view.state, &fleet);
     let mut body = run_blocking(move || to_api_endpoints(&composer, &path.team, version)).await??;
     if !shows_secrets {
-        redact_json(&mut body.document, &mut |_| placeholder(None));
+        redact_configuration(&mut body.document, &mut |_| placeholder(None));
     }
     let audit_marker = shows_secrets.then_some(Extension(RevealsSecrets));
     Ok((audit_marker, json_response(&view, body)).into_response())

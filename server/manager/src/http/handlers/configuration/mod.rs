@@ -16,7 +16,7 @@ use axum::{
 use krakend_api as api;
 use krakend_domain::{ClusterState, Owner, VersionRecord, WatchTopic};
 use krakend_raft::StateView;
-use krakend_redact::{placeholder, redact_json};
+use krakend_redact::{placeholder, redact_configuration};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -189,7 +189,7 @@ fn version_response(
 ) -> Result<Response, ApiError> {
     let mut document = parse_document(version)?;
     if !shows_secrets {
-        redact_json(&mut document, &mut |_| placeholder(None));
+        redact_configuration(&mut document, &mut |_| placeholder(None));
     }
     let body = api::Version {
         summary: to_api::version(&view.state, version),

@@ -224,7 +224,7 @@ fn add_difference(
         return;
     };
     // Redact secrets, because scripts that publish write this error to their logs.
-    diff::redact_secrets(&mut old, &mut new);
+    diff::redact_secrets(&mut old, &mut new, diff::Redaction::Literals);
     let text = diff::unified(
         &old,
         &new,

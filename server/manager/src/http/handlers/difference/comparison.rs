@@ -35,7 +35,8 @@ pub struct DiffRequest {
     /// The fleet that has `to`, if that is another one.
     pub(super) to_fleet: Option<FleetName>,
     pub(super) hides_secrets: bool,
-    pub(super) shows_files: bool,
+    /// Whether the caller could export both documents, with their files.
+    pub(super) may_inspect: bool,
     shows_client_names: bool,
     /// The lines around each change in the unified diff, or `None` for all.
     pub context: Option<usize>,
@@ -59,7 +60,7 @@ impl DiffRequest {
             to_fleet: None,
             hides_secrets: true,
             shows_client_names: caller.may_see_clients(&composer.fleet),
-            shows_files: caller.may(Permission::Inspect),
+            may_inspect: caller.may(Permission::Inspect),
             context: None,
         }
     }
@@ -146,7 +147,12 @@ impl DiffRequest {
         let mut new = parse(new_text)?;
         let files = diff::file_diffs(&old, &new, self.hides_secrets, &|file| self.file_text(file));
         if self.hides_secrets {
-            diff::redact_secrets(&mut old, &mut new);
+            let redaction = if self.may_inspect {
+                diff::Redaction::RecognizedSecrets
+            } else {
+                diff::Redaction::Literals
+            };
+            diff::redact_secrets(&mut old, &mut new, redaction);
         }
         let mut difference = diff::structural(&old, &new);
         diff::list_lines(&mut difference.changes, &files);
@@ -217,7 +223,7 @@ impl DiffRequest {
     }
 
     fn file_text(&self, file: &FileRef) -> Option<String> {
-        if !self.shows_files {
+        if !self.may_inspect {
             return None;
         }
         let sha256 = file.sha256.parse().ok()?;
