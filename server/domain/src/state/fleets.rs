@@ -55,6 +55,7 @@ impl ApplyTransaction<'_> {
         self.clear_access_list(name);
         self.remove_objectives(name);
         self.remove_teams(name);
+        self.end_rights_in_missing_fleets();
         self.remove_promotion_state(name);
         self.remove_catalog(name);
         self.remove_key_usage(name);

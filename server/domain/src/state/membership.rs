@@ -167,6 +167,7 @@ impl ApplyTransaction<'_> {
         if before < crate::ACCESS_LEVEL && level >= crate::ACCESS_LEVEL {
             self.begin_access_level();
         }
+        self.end_rights_in_missing_fleets();
         if before < crate::CHANGE_LEVEL && level >= crate::CHANGE_LEVEL {
             self.migrate_to_changes();
         }

@@ -15,6 +15,7 @@ mod changes;
 mod clock;
 mod configuration;
 mod destinations;
+mod ended_rights;
 mod enforcement;
 mod epoch;
 mod eviction;

@@ -1,12 +1,12 @@
 //! Stores what is known about a token besides its role and scope: its identity, grant, creation and
 //! last use.
 
-use std::{collections::BTreeSet, sync::LazyLock};
+use std::sync::LazyLock;
 
 use super::{ApplyTransaction, ClusterState};
 use crate::{
-    CommandError, CommandOutput, FleetName, Grant, GrantSet, IDENTITY_LEVEL, Identity, Millis,
-    NewToken, RIGHTS_LEVEL, RecordKey, SingleRole, TokenDetails, TokenId, TokenRecord, TokenScope,
+    CommandError, CommandOutput, GrantSet, IDENTITY_LEVEL, Identity, Millis, NewToken, RecordKey,
+    SingleRole, TokenDetails, TokenId, TokenRecord, TokenScope,
 };
 
 static NO_DETAILS: LazyLock<TokenDetails> = LazyLock::new(TokenDetails::default);
@@ -108,61 +108,6 @@ impl ApplyTransaction<'_> {
             self.mark_changed_quietly(RecordKey::TokenDetails(id));
         }
         CommandOutput::Done
-    }
-
-    /// Takes a removed team's grants away, so that a later team of that name does not inherit them.
-    /// A grant for all fleets stays in those that still have the team.
-    pub(super) fn end_team_grants(&mut self, fleet: &FleetName, team: &str) {
-        if self.state.meta.feature_level < RIGHTS_LEVEL {
-            return;
-        }
-        let is_ended = |grant: &Grant| {
-            grant.team.as_deref() == Some(team) && grant.covers(Some(fleet.as_str()))
-        };
-        let mut other_fleets = BTreeSet::from_iter(self.state.fleets.keys().cloned());
-        other_fleets.retain(|other| self.state.team(other, team).is_some());
-        let tokens = self
-            .state
-            .tokens()
-            .map(|token| (token.id, self.state.grants_of(token)));
-        let affected = tokens.filter(|(_, grants)| grants.iter().any(is_ended));
-        for (id, grants) in Vec::from_iter(affected) {
-            let remaining = grants.iter().cloned().filter_map(|mut grant| {
-                if !is_ended(&grant) {
-                    return Some(grant);
-                }
-                if grant.fleets.is_empty() {
-                    grant.fleets = other_fleets.clone();
-                }
-                grant.fleets.remove(fleet);
-                (!grant.fleets.is_empty()).then_some(grant)
-            });
-            self.replace_grants(id, remaining.collect());
-        }
-    }
-
-    /// A token that is left without grants ends.
-    fn replace_grants(&mut self, id: TokenId, grants: GrantSet) {
-        if grants.is_empty() {
-            return self.remove_token(id);
-        }
-        let Some(record) = self.state.token(id).cloned() else {
-            return;
-        };
-        let limits = self.state.token_scope(id).cloned().unwrap_or_default();
-        let token = NewToken::with_grants(record, limits, &grants);
-        let details = TokenDetails {
-            is_isolated: true,
-            grant: token.grant,
-            teams: token.teams,
-            grants,
-            ..self.state.token_details(id).clone()
-        };
-        self.state.tokens.insert(id, token.record);
-        self.mark_changed(RecordKey::Token(id));
-        self.state.token_scopes.insert(id, token.scope);
-        self.mark_changed(RecordKey::TokenScope(id));
-        self.store_token_details(id, details);
     }
 
     pub(super) fn store_token_details(&mut self, id: TokenId, details: TokenDetails) {

@@ -91,6 +91,75 @@ fn a_removed_team_s_grants_end_and_a_later_team_of_that_name_gets_none() {
     assert_eq!(viewer.role, TokenRole::Viewer);
 }
 
+fn fleet_command(name: &str, exists: bool) -> Command {
+    let name = name.parse().expect("a name");
+    let by = "admin".into();
+    if exists {
+        return Command::CreateFleet { name, by };
+    }
+    Command::RemoveFleet { name, by }
+}
+
+impl TestCluster {
+    /// Adds a token with this number, and a rule of that name, which both have the grant.
+    fn give(&mut self, number: u128, grant: Grant) {
+        let rule = crate::SignInRule {
+            provider: "ci".into(),
+            claims: Default::default(),
+            kinds: [grant.kind].into(),
+            fleets: grant.fleets.clone(),
+            ttl_s: None,
+            team: grant.team.clone(),
+        };
+        let command = IdentityCommand::set_rule(&number.to_string(), Some(rule));
+        self.apply_ok(identity_command(command));
+        self.apply_ok(create(number, &[grant]));
+    }
+
+    fn assert_rights(&self, number: u128, expected: &str) {
+        assert_eq!(self.grants_text(number), expected);
+        let rule = self.state.sign_in_rule(&number.to_string());
+        let grants = GrantSet::from_iter(rule.into_iter().flat_map(|rule| rule.grants()));
+        assert_eq!(grants.to_string(), expected);
+    }
+}
+
+#[test]
+fn rights_end_with_their_fleet_or_at_the_raise_and_never_widen() {
+    for level in [RIGHTS_LEVEL, crate::SAFE_DEFAULTS_LEVEL] {
+        let mut group = TestCluster::forming();
+        group.raise_level(level);
+        group.apply_ok(set_provider("gateways"));
+        group.apply_ok(fleet_command("eu", true));
+        group.give(10, grant(GrantKind::Admin, None, &["eu"]));
+        group.give(11, grant(GrantKind::Operator, None, &["default", "eu"]));
+        group.give(12, grant(GrantKind::Viewer, None, &[]));
+        group.apply_ok(fleet_command("eu", false));
+        if level == RIGHTS_LEVEL {
+            group.assert_rights(10, "admin in eu");
+            group.raise_level(crate::SAFE_DEFAULTS_LEVEL);
+        }
+        group.apply_ok(fleet_command("eu", true));
+        group.assert_rights(10, "");
+        group.assert_rights(11, "operator in default");
+        group.assert_rights(12, "viewer in all fleets");
+    }
+}
+
+#[test]
+fn a_team_s_sign_in_rules_end_with_it() {
+    let mut group = TestCluster::with_rules();
+    group.apply_ok(fleet_command("eu", true));
+    for fleet in ["default", "eu"] {
+        group.apply_ok(set_team(fleet, Some(Team::default())));
+    }
+    group.give(10, grant(GrantKind::Publish, Some("orders"), &[]));
+    group.apply_ok(set_team("eu", None));
+    group.assert_rights(10, "publish for team orders in default");
+    group.apply_ok(set_team("default", None));
+    group.assert_rights(10, "");
+}
+
 #[test]
 fn an_upgrade_combines_rules_only_in_a_group_without_any_and_keeps_their_revisions() {
     let mut without_rules = TestCluster::at_level_13();
