@@ -69,8 +69,9 @@ async fn a_dump_that_is_applied_to_an_empty_group_gives_the_same_dump() -> Resul
     assert_eq!(run(&second, dir, "dump", 0)?, run(&first, dir, "dump", 0)?);
     let secrets = "/v1/installation/secrets";
     assert_eq!(second.get(0, secrets).await?, first.get(0, secrets).await?);
-    // References without values stand for the stored secrets.
+    // Only `diff` accepts references without values.
     run(&first, dir, "dump --file references.yml", 0)?;
+    run(&second, dir, "apply references.yml", 1)?;
     run(&second, dir, "diff references.yml --prune", 0).map(drop)
 }
 
@@ -105,7 +106,14 @@ async fn nothing_is_changed_by_a_faulty_file_or_deleted_without_prune() -> Resul
     ensure!(apply(&empty, "--prune", 1)?.contains("fleets.staging: the fleet has API keys"));
     assert_eq!(run(&group, dir, "dump", 0)?, full);
     run(&group, dir, "api-keys revoke acme --fleet staging", 0)?;
-    apply(&empty, "--prune", 0)?;
+    run(&group, dir, "fleets freeze --fleet staging", 0)?;
+    ensure!(apply(&empty, "--prune --yes", 1)?.contains("fleets.staging: the fleet is frozen"));
+    run(&group, dir, "fleets unfreeze --fleet staging", 0)?;
+    let orphan_rule = FILE.replace("  staging:\n    gateway: embedded\n", "");
+    ensure!(apply(&orphan_rule, "--prune --yes", 1)?.contains("sign_in_rules.platform: it names"));
+    ensure!(apply(&empty, "--prune", 1)?.contains("destination on-call is deleted"));
+    assert_eq!(run(&group, dir, "dump", 0)?, full);
+    apply(&empty, "--prune --yes", 0)?;
     assert_eq!(run(&group, dir, "dump", 0)?, empty);
     Ok(())
 }

@@ -133,7 +133,7 @@ async fn objectives_and_routes_are_part_of_the_installation() -> Result<()> {
         &json!({"target": 0.999}),
     );
     assert_problem(&group.request(0, invalid).await?, 422, "bad-objective")?;
-    run(&group, "objectives remove checkout")?;
+    run(&group, "objectives remove checkout --yes")?;
     ensure!(run(&group, "objectives")?.starts_with("no objectives"));
     Ok(())
 }

@@ -152,4 +152,7 @@ pub struct InstallationChanges {
     /// The secrets that were not compared, because the request has no values for them, or its
     /// caller is no admin.
     pub unchecked_secrets: Vec<String>,
+    /// What the changes remove, and what depends on that. Applying them then needs `X-Confirm-Removal`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub consequences: Vec<String>,
 }

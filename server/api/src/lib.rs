@@ -120,7 +120,7 @@ pub use policy::{
     Enforcement, FleetPolicy, Freeze, FreezeRequest, OnFailure, RolloutPolicy, RolloutPreview,
     RolloutRules, WhenQuiet,
 };
-pub use problem::{PROBLEM_CONTENT_TYPE, Problem};
+pub use problem::{CONFIRM_REMOVAL_HEADER, PROBLEM_CONTENT_TYPE, Problem};
 pub use promotion::{
     FleetVariables, OwnerSources, PromotionPreview, PromotionReadiness, PromotionReceipt,
     PromotionRequest, PromotionRule, PromotionStatus, ServingSource, SourceFleet, SourceOverview,

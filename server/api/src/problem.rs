@@ -7,6 +7,9 @@ use crate::{Finding, FindingSummary};
 /// Content type of every error response (RFC 9457).
 pub const PROBLEM_CONTENT_TYPE: &str = "application/problem+json";
 
+/// With the value `true`, this request header accepts the `consequences` of a removal.
+pub const CONFIRM_REMOVAL_HEADER: &str = "x-confirm-removal";
+
 /// An error answer (RFC 9457).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -30,6 +33,9 @@ pub struct Problem {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub retry_after_s: Option<u64>,
+    /// Unconfirmed removal: what would be lost, and what depends on it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub consequences: Vec<String>,
     /// What a check found, with line and column.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub findings: Vec<Finding>,

@@ -14,7 +14,7 @@ use super::{
     clock, configuration, debug_archive, empty_fleet, events, feature_level,
     fleets::FleetsCommand,
     incidents::{IncidentListArgs, IncidentsCommand},
-    installation::{DumpArgs, InstallationFileArgs},
+    installation::{ApplyArgs, DumpArgs, InstallationFileArgs},
     keyring, login, logs,
     members::{self, ManagersCommand},
     nodes,
@@ -136,7 +136,7 @@ pub enum OperatorCommand {
     /// Exits with 0 if nothing differs, 2 if something does, and 1 if a file is invalid.
     Diff(InstallationFileArgs),
     /// Make the installation match YAML files (admin only)
-    Apply(InstallationFileArgs),
+    Apply(ApplyArgs),
     /// Sign in by confirming a code in the dashboard
     ///
     /// The dashboard may be open on another machine.
@@ -237,7 +237,7 @@ async fn dispatch(
         OperatorCommand::Profiles(command) => command.run(options),
         OperatorCommand::Dump(dump) => dump.run(client()?, output).await,
         OperatorCommand::Diff(file) => file.diff(client()?, output).await,
-        OperatorCommand::Apply(file) => file.apply(client()?, output).await,
+        OperatorCommand::Apply(apply) => apply.run(client()?, output).await,
         OperatorCommand::Status(watch) => status::run(client()?, watch, output).await,
         OperatorCommand::Managers { command, watch } => {
             let command = command.unwrap_or(ManagersCommand::List(watch));

@@ -12,6 +12,7 @@ use super::{
     item::ItemNotFoundError,
     output::OutputFormat,
     policy::{EnforcementFlags, ExternalCheckCommand, FleetPolicyArgs, set_enforcement},
+    removal::RemovalConfirmation,
     rollout::{self, StartRolloutArgs, WaitArgs, describe, lookup::explain_error},
     table::TextTable,
     tables::{self, format_labelled, or_dash, variant_name},
@@ -46,6 +47,8 @@ pub enum FleetsCommand {
     Remove {
         /// Fleet name
         name: String,
+        #[command(flatten)]
+        confirmation: RemovalConfirmation,
     },
     /// Show or change a fleet's rollout policy: canary, batches, verification and action on failure
     ///
@@ -143,8 +146,8 @@ impl FleetsCommand {
                 watch.show(output, show).await
             }
             Self::Create { name, gateway } => create(client, &name, gateway, output).await,
-            Self::Remove { name } => {
-                delete(client, &fleet_path(&name, "")).await?;
+            Self::Remove { name, confirmation } => {
+                confirmation.delete(client, &fleet_path(&name, "")).await?;
                 let text = format!(
                     "removed fleet {name} with its versions, join tokens, API keys and revocations"
                 );

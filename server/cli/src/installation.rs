@@ -14,6 +14,7 @@ use serde_json::Value;
 use super::{
     client::{ApiClient, ApiRequest},
     output::{EXIT_DRIFT, ExitCodeError, OutputFormat, write_to},
+    removal::RemovalConfirmation,
 };
 use changes::{Tense, format_changes};
 
@@ -38,9 +39,17 @@ pub struct InstallationFileArgs {
     /// A further file or directory; can be repeated
     #[arg(short, long, value_name = "PATH")]
     file: Vec<PathBuf>,
-    /// Also delete what the files lack, but never a fleet with nodes, API keys or revocations
+    /// Also delete what the files lack, but never a fleet with nodes, API keys, revocations or a freeze
     #[arg(long)]
     prune: bool,
+}
+
+#[derive(clap::Args)]
+pub struct ApplyArgs {
+    #[command(flatten)]
+    files: InstallationFileArgs,
+    #[command(flatten)]
+    confirmation: RemovalConfirmation,
 }
 
 impl DumpArgs {
@@ -63,7 +72,10 @@ impl InstallationFileArgs {
     pub async fn diff(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         let request = ApiRequest {
             read_only: true,
-            ..self.request("/v1/installation/diff")?
+            ..self.request(
+                "/v1/installation/diff",
+                &serde_json::to_value(self.load()?)?,
+            )
         };
         let changes: api::InstallationChanges =
             serde_json::from_slice(&client.request(request).await?)?;
@@ -74,21 +86,37 @@ impl InstallationFileArgs {
         Err(ExitCodeError::with_code(EXIT_DRIFT, ""))
     }
 
-    pub async fn apply(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
-        let request = ApiRequest {
-            method: Method::PUT,
-            timeout: APPLY_TIMEOUT,
-            ..self.request("/v1/installation")?
-        };
-        let changes: api::InstallationChanges =
-            serde_json::from_slice(&client.request(request).await?)?;
-        output.print(&changes, |changes| format_changes(changes, Tense::Applied))
+    fn load(&self) -> anyhow::Result<api::Installation> {
+        let paths = [self.paths.as_slice(), self.file.as_slice()].concat();
+        for unread in paths::unread_files(&paths)? {
+            if self.prune {
+                return Err(paths::UnreadFileError(unread).into());
+            }
+            krakend_log::print_stderr!(
+                "warning: {} is not read: name its directory too, if it belongs to the installation",
+                unread.display()
+            );
+        }
+        merge::load(&paths, &|name| std::env::var(name).ok())
     }
 
-    fn request(&self, path: &str) -> anyhow::Result<ApiRequest> {
-        let paths = [self.paths.as_slice(), self.file.as_slice()].concat();
-        let installation = merge::load(&paths, &|name| std::env::var(name).ok())?;
-        let path = format!("{path}?prune={}", self.prune);
-        Ok(ApiRequest::post(path, &serde_json::to_value(installation)?))
+    fn request(&self, path: &str, installation: &Value) -> ApiRequest {
+        ApiRequest::post(format!("{path}?prune={}", self.prune), installation)
+    }
+}
+
+impl ApplyArgs {
+    pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
+        let mut installation = self.files.load()?;
+        file::ensure_resolved(&mut installation)?;
+        let installation = serde_json::to_value(installation)?;
+        let request = || ApiRequest {
+            method: Method::PUT,
+            timeout: APPLY_TIMEOUT,
+            ..self.files.request("/v1/installation", &installation)
+        };
+        let response = self.confirmation.send(client, request).await?;
+        let changes: api::InstallationChanges = serde_json::from_slice(&response)?;
+        output.print(&changes, |changes| format_changes(changes, Tense::Applied))
     }
 }

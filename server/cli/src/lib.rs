@@ -52,6 +52,7 @@ mod policy;
 mod profile;
 pub mod program;
 mod prompt;
+mod removal;
 mod requests;
 mod resource_update;
 mod response_error;

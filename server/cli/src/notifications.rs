@@ -10,12 +10,13 @@ use serde_json::json;
 
 use super::{
     api_path::percent_encode,
-    client::{ApiClient, ApiRequest, delete},
+    client::{ApiClient, ApiRequest},
     fleet_lookup::ensure_fleet_exists,
     input::read_file,
     item::{ItemNotFoundError, fetch_all, format_fields},
     label_flags::{Label, collect_labels, format_labels},
     output::{ExitCodeError, OutputFormat},
+    removal::RemovalConfirmation,
     tables::{or_dash, table, variant_name},
 };
 use store::store;
@@ -41,6 +42,8 @@ pub enum NotificationsCommand {
     Remove {
         /// Destination name, as shown by `notifications`
         name: String,
+        #[command(flatten)]
+        confirmation: RemovalConfirmation,
     },
     /// Send a test notification, and exit with 1 if it fails; needs an admin token
     Test {
@@ -140,8 +143,8 @@ impl NotificationsCommand {
                 }
                 output.print(&stored, format_stored)
             }
-            Self::Remove { name } => {
-                delete(client, &path(&name)).await?;
+            Self::Remove { name, confirmation } => {
+                confirmation.delete(client, &path(&name)).await?;
                 output.print_confirmation(
                     "remove-destination",
                     &name,

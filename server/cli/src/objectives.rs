@@ -5,11 +5,12 @@ use krakend_format::{count, integer, n_of_m};
 
 use crate::{
     api_path::{fleet_path, percent_encode, with_query},
-    client::{ApiClient, ApiRequest, delete},
+    client::{ApiClient, ApiRequest},
     fleet_lookup::with_fleet_hint,
     hint::fleet_flag,
     label_flags::{Label, collect_labels, format_labels},
     output::OutputFormat,
+    removal::RemovalConfirmation,
     resource_update::{read, update},
     tables::{format_labelled, or_dash, table, variant_name},
     teams::ensure_team_exists,
@@ -50,6 +51,8 @@ enum ObjectivesCommand {
     Remove {
         /// Objective name, as shown by `objectives`
         name: String,
+        #[command(flatten)]
+        confirmation: RemovalConfirmation,
     },
 }
 
@@ -140,8 +143,8 @@ impl ObjectivesCommand {
                     _ => format_list(list, fleet),
                 });
             }
-            Self::Remove { name } => {
-                delete(client, &path(&name)).await?;
+            Self::Remove { name, confirmation } => {
+                confirmation.delete(client, &path(&name)).await?;
                 let text = format!("removed the objective {name}");
                 return output.print_confirmation("remove-objective", &name, &text);
             }

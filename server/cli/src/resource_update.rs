@@ -9,6 +9,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
     client::{ApiClient, ApiRequest},
+    removal::RemovalConfirmation,
     response_error::{ApiResponseError, has_status},
 };
 
@@ -64,7 +65,27 @@ pub enum HiddenSettings {
 pub async fn update_with<T: Resource, B: Serialize>(
     client: &ApiClient,
     path: &str,
+    hidden: HiddenSettings,
+    change: impl Fn(Option<T>) -> anyhow::Result<B>,
+) -> anyhow::Result<Vec<u8>> {
+    replace(client, path, hidden, RemovalConfirmation::default(), change).await
+}
+
+/// Like [`update`], for a change that can remove a part of the resource.
+pub async fn update_confirmed<T: Resource, B: Serialize>(
+    client: &ApiClient,
+    path: &str,
+    confirmation: RemovalConfirmation,
+    change: impl Fn(Option<T>) -> anyhow::Result<B>,
+) -> anyhow::Result<Vec<u8>> {
+    replace(client, path, HiddenSettings::Reset, confirmation, change).await
+}
+
+async fn replace<T: Resource, B: Serialize>(
+    client: &ApiClient,
+    path: &str,
     mut hidden: HiddenSettings,
+    confirmation: RemovalConfirmation,
     change: impl Fn(Option<T>) -> anyhow::Result<B>,
 ) -> anyhow::Result<Vec<u8>> {
     let mut attempt = 1;
@@ -77,9 +98,12 @@ pub async fn update_with<T: Resource, B: Serialize>(
             method: Method::PUT,
             ..ApiRequest::post(format!("{path}{query}"), &body)
         };
-        let mut conditional = put();
-        conditional.headers.extend(stored.precondition);
-        match client.request(conditional).await {
+        let conditional = || {
+            let mut request = put();
+            request.headers.extend(stored.precondition.clone());
+            request
+        };
+        match confirmation.send(client, conditional).await {
             Err(error) if has_kind(&error, "stale-resource") && attempt < MAX_ATTEMPTS => {
                 attempt += 1
             }

@@ -10,10 +10,11 @@ use serde_json::{Value, json};
 
 use crate::{
     api_path::{fleet_path, percent_encode},
-    client::{ApiClient, delete},
+    client::ApiClient,
     hint::{fleet_flag, hint},
     output::OutputFormat,
-    resource_update::update,
+    removal::RemovalConfirmation,
+    resource_update::update_confirmed,
     response_error::has_status,
     tables::{format_labelled, or_dash, plural, table},
 };
@@ -39,17 +40,21 @@ enum TeamsCommand {
     /// Add a team, or change its grant; needs an admin token
     ///
     /// The team adopts the endpoints that the fleet serves under its prefixes. Each flag can be repeated, and replaces that list
-    /// of the grant, but --require adds to its list. An empty value clears the list.
+    /// of the grant, but --require adds to its list. An empty value clears the list. Dropping a prefix needs a confirmation.
     Set {
         /// Name of the team: lower-case letters, digits and hyphens
         name: String,
         #[command(flatten)]
         flags: GrantFlags,
+        #[command(flatten)]
+        confirmation: RemovalConfirmation,
     },
     /// Remove a team; its endpoints keep serving, and belong to the platform again
     Remove {
         /// Name of the team
         name: String,
+        #[command(flatten)]
+        confirmation: RemovalConfirmation,
     },
 }
 
@@ -123,17 +128,24 @@ impl TeamsArgs {
                     format_list(list, fleet)
                 }),
             TeamsCommand::Show { name } => show(client, fleet, &name, output).await,
-            TeamsCommand::Set { name, flags } => {
+            TeamsCommand::Set {
+                name,
+                flags,
+                confirmation,
+            } => {
                 let change = |stored: Option<api::Team>| {
                     flags.apply_to(stored.map(|team| team.grant).unwrap_or_default())
                 };
-                update(client, &team_path(fleet, &name, ""), change).await?;
+                update_confirmed(client, &team_path(fleet, &name, ""), confirmation, change)
+                    .await?;
                 show(client, fleet, &name, output).await
             }
-            TeamsCommand::Remove { name } => {
-                delete(client, &team_path(fleet, &name, "")).await?;
+            TeamsCommand::Remove { name, confirmation } => {
+                confirmation
+                    .delete(client, &team_path(fleet, &name, ""))
+                    .await?;
                 let text = format!(
-                    "removed team {name}; its endpoints serve until the platform publishes a version without them. Remove its sign-in rules, which would admit people to a later team of that name"
+                    "removed team {name}; its endpoints serve until the platform publishes a version without them"
                 );
                 output.print_confirmation("remove-team", &name, &text)
             }

@@ -3,11 +3,15 @@
 use super::model::AsyncAction;
 use crate::pure::format;
 use gloo_net::http::{Method, RequestBuilder, Response};
-use krakend_api::{PROBLEM_CONTENT_TYPE, Problem, Session};
+use krakend_api::{CONFIRM_REMOVAL_HEADER, PROBLEM_CONTENT_TYPE, Problem, Session};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use web_sys::{RequestCache, RequestCredentials};
+
+/// The header that accepts what a removal loses.
+pub const REMOVAL_CONFIRMED: (&str, &str) = (CONFIRM_REMOVAL_HEADER, "true");
 
 /// The reason why an API request failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,6 +53,13 @@ impl RequestError {
         matches!(self, Self::Status { status: 404, .. })
     }
 
+    /// Whether the manager has named the consequences of a removal, and awaits their confirmation.
+    #[must_use]
+    pub fn needs_confirmation(&self) -> bool {
+        self.problem()
+            .is_some_and(|problem| !problem.consequences.is_empty())
+    }
+
     /// Returns a one-line error message for the user.
     #[must_use]
     pub fn message(&self) -> String {
@@ -60,6 +71,12 @@ impl RequestError {
                 detail,
                 problem,
             } => {
+                if self.needs_confirmation() {
+                    return format!(
+                        "If you go ahead, {}. Press the button again to accept that.",
+                        problem.consequences.join("; ")
+                    );
+                }
                 if let Some(newer) = &problem.current {
                     return format!(
                         "{} published v{} in the meantime.",
@@ -133,6 +150,42 @@ pub fn write_action(
             write(method, &path, body.as_deref(), &[])
                 .await
                 .map(|_| success_message)
+        })
+    })
+}
+
+/// Whether the user has seen what a removal loses.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Consequences {
+    /// The prompt describes them.
+    Shown,
+    /// Only the manager knows them, so the first attempt fails with them, and the second accepts them.
+    Unknown,
+}
+
+/// Like [`write_action`], for deleting a resource whose removal needs a confirmation.
+pub fn removal_action(
+    path: String,
+    consequences: Consequences,
+    success_message: String,
+) -> AsyncAction {
+    let is_confirmed = Arc::new(AtomicBool::new(consequences == Consequences::Shown));
+    Arc::new(move || {
+        let path = path.clone();
+        let success_message = success_message.clone();
+        let is_confirmed = is_confirmed.clone();
+        Box::pin(async move {
+            let confirmation = is_confirmed
+                .load(Ordering::Relaxed)
+                .then_some(REMOVAL_CONFIRMED);
+            let response = write(Method::DELETE, &path, None, confirmation.as_slice()).await;
+            if response
+                .as_ref()
+                .is_err_and(RequestError::needs_confirmation)
+            {
+                is_confirmed.store(true, Ordering::Relaxed);
+            }
+            response.map(|_| success_message)
         })
     })
 }

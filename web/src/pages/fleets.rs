@@ -179,12 +179,17 @@ async fn confirm_engine(store: AppStore, fleet: Fleet, engine: GatewayKind) {
 }
 
 fn confirm_removal(store: AppStore, name: String) {
+    let remove = api::removal_action(
+        fleet_url(&name, None),
+        api::Consequences::Unknown,
+        format!("{name} removed."),
+    );
     confirm(
         store,
         ConfirmPrompt {
             title: format!("Remove the fleet {name}?"),
             consequences: vec![(
-                "Its versions, its join tokens and your draft for it are deleted.".to_owned(),
+                "Its versions, its API keys and your draft for it are deleted.".to_owned(),
                 "Only a backup can restore them.".to_owned(),
             )],
             required_input: Some(name.clone()),
@@ -193,13 +198,14 @@ fn confirm_removal(store: AppStore, name: String) {
             dangerous: true,
             run: Arc::new(move || {
                 let name = name.clone();
+                let removal = remove();
                 Box::pin(async move {
-                    api::write(Method::DELETE, &fleet_url(&name, None), None, &[]).await?;
+                    let message = removal.await?;
                     store.delete_draft(&name);
                     if store.fleet_name.get_untracked() == name {
                         navigation::choose_fleet(store, DEFAULT_FLEET);
                     }
-                    Ok(format!("{name} removed."))
+                    Ok(message)
                 })
             }),
         },

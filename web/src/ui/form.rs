@@ -16,6 +16,8 @@ pub struct DialogSubmission {
     open: RwSignal<bool>,
     error: RwSignal<Option<String>>,
     is_busy: RwSignal<bool>,
+    /// Whether the form shows what its present values would remove.
+    shows_consequences: RwSignal<bool>,
 }
 
 impl DialogSubmission {
@@ -25,6 +27,7 @@ impl DialogSubmission {
             open,
             error: RwSignal::new(None),
             is_busy: RwSignal::new(false),
+            shows_consequences: RwSignal::new(false),
         }
     }
 
@@ -56,7 +59,14 @@ impl DialogSubmission {
         self.is_busy.set(true);
         self.error.set(None);
         spawn_local(async move {
-            let response = api::write(method, &path, Some(&body), &[]).await;
+            let is_confirmed = self.shows_consequences.try_get_untracked() == Some(true);
+            let confirmation = is_confirmed.then_some(api::REMOVAL_CONFIRMED);
+            let response = api::write(method, &path, Some(&body), confirmation.as_slice()).await;
+            self.shows_consequences.try_set(
+                response
+                    .as_ref()
+                    .is_err_and(RequestError::needs_confirmation),
+            );
             self.is_busy.try_set(false);
             self.store.refresh_soon();
             if let Err(failure) = response.and_then(on_response) {
@@ -78,8 +88,12 @@ impl DialogSubmission {
                 submit();
             }
         };
+        let on_input = move |_| {
+            self.error.set(None);
+            self.shows_consequences.set(false);
+        };
         view! {
-            <form on:submit=on_submit on:input=move |_| self.error.set(None)>
+            <form on:submit=on_submit on:input=on_input>
                 {fields}
                 <p class="field-note" role="alert">{move || self.error.get()}</p>
                 <div class="dialog-foot">

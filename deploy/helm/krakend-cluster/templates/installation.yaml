@@ -16,7 +16,8 @@
 {{- $source := dict "name" (printf "%s-installation-%s" $prefix (sha256sum $text | trunc 8)) }}
 {{- $secret := include "krakend-cluster.secretName" (dict "root" . "key" "manager") }}
 {{- $token := dict "secret" (dict "name" $secret "items" (list (dict "key" "admin-token" "path" "token"))) | toYaml }}
-{{- $args := list "apply" "/etc/krakend/installation.json" }}
+{{- /* A Job cannot be prompted, so the values are the confirmation. */}}
+{{- $args := list "apply" "/etc/krakend/installation.json" "--yes" }}
 {{- if .Values.pruneInstallation }}{{ $args = append $args "--prune" }}{{ end }}
 {{- $pod := dict "container" "apply" "args" $args "source" $source "token" $token "joinFleet" (first $fleets) "envSecret" .Values.existingSecret.installation }}
 apiVersion: v1

@@ -36,7 +36,9 @@ async fn the_platform_s_source_has_no_endpoint_that_it_has_not_served_in_the_ori
     publish(&["/users/{id}", "/shop"], "eu", 0).await?;
 
     // The origin ignores an endpoint that would serve in the target.
-    stages.run("teams remove orders --fleet eu", 0).await?;
+    stages
+        .run("teams remove orders --yes --fleet eu", 0)
+        .await?;
     publish(&["/users/{id}", "/orders/own"], "staging", 0).await?;
     assert_contains(
         &publish(&["/users/{id}", "/orders/own"], "eu", 1).await?,
@@ -50,7 +52,9 @@ async fn the_platform_s_source_has_no_endpoint_that_it_has_not_served_in_the_ori
             0,
         )
         .await?;
-    stages.run("teams remove orders --fleet staging", 0).await?;
+    stages
+        .run("teams remove orders --yes --fleet staging", 0)
+        .await?;
     assert_contains(
         &stages.run(PROMOTE, 1).await?,
         &["GET /orders/a: left by a team"],

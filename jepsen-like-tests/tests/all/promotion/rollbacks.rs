@@ -70,7 +70,9 @@ async fn a_rollback_outlives_its_team() -> Result<()> {
     publish_to_staging(&stages, "/orders/a").await?;
     stages.run(&format!("{PROMOTE} --wait"), 0).await?;
     stages.run(ROLL_BACK, 0).await?;
-    stages.run("teams remove orders --fleet staging", 0).await?;
+    stages
+        .run("teams remove orders --yes --fleet staging", 0)
+        .await?;
     let refusal = stages
         .run("config promote --from eu --to us --team orders", 1)
         .await?;

@@ -315,7 +315,9 @@ async fn a_promotion_needs_the_right_to_read_its_source_and_loses_no_team_s_endp
             0,
         )
         .await?;
-    stages.run("teams remove orders --fleet us", 0).await?;
+    stages
+        .run("teams remove orders --yes --fleet us", 0)
+        .await?;
     let refusal = stages
         .run("config promote --from staging --to us", 1)
         .await?;

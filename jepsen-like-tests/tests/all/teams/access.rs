@@ -85,7 +85,8 @@ async fn teams_are_dumped_and_applied() -> Result<()> {
         group
             .request(
                 0,
-                HttpRequest::json("PUT", "/v1/installation?prune=true", &installation),
+                HttpRequest::json("PUT", "/v1/installation?prune=true", &installation)
+                    .header("x-confirm-removal", "true"),
             )
             .await
     };

@@ -150,7 +150,7 @@ async fn a_member_publishes_a_colleague_approves_and_the_trail_says_when_it_serv
         &lena.run("whoami", 0).await?,
         &["member for team orders", "review for team orders"],
     );
-    fleet.run("teams remove orders", 0).await?;
+    fleet.run("teams remove orders --yes", 0).await?;
     lena.run("whoami", 1).await?;
     ben.run("whoami", 0).await.map(drop)
 }

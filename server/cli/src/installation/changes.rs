@@ -20,6 +20,11 @@ pub fn format_changes(changes: &api::InstallationChanges, tense: Tense) -> Strin
     for change in &changes.changes {
         lines.extend(format_change(change));
     }
+    if tense == Tense::Planned {
+        for consequence in &changes.consequences {
+            lines.push(format!("! {}", consequence.replace(char::is_control, " ")));
+        }
+    }
     if !changes.unlisted.is_empty() {
         lines.push(format!(
             "not in the file, and kept without --prune: {}",
@@ -27,12 +32,8 @@ pub fn format_changes(changes: &api::InstallationChanges, tense: Tense) -> Strin
         ));
     }
     if !changes.unchecked_secrets.is_empty() {
-        let consequence = match tense {
-            Tense::Planned => "secrets that were not compared",
-            Tense::Applied => "secrets without a value, which stay as stored",
-        };
         lines.push(format!(
-            "{consequence}: {}",
+            "secrets that were not compared: {}",
             changes.unchecked_secrets.join(", ")
         ));
     }

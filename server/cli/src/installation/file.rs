@@ -11,7 +11,7 @@ use crate::{data_file::quote_long_integers, input::read_file, output::write_to};
 
 pub type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// Loads the file. A reference without a value stays in place, and so stands for the stored secret.
+/// Loads the file. A reference without a value stays in place, because `diff` needs none.
 pub fn load(path: &Path, variables: Variables<'_>) -> anyhow::Result<api::Installation> {
     let load = || {
         let mut installation = parse(&krakend_settings::decode(&read_file(path)?)?)?;
@@ -25,6 +25,20 @@ pub fn load(path: &Path, variables: Variables<'_>) -> anyhow::Result<api::Instal
         anyhow::Ok(installation)
     };
     load().with_context(|| format!("{} is unusable, so nothing was changed", path.display()))
+}
+
+/// The manager would keep the stored secret, although the job may have been meant to replace it.
+pub fn ensure_resolved(installation: &mut api::Installation) -> anyhow::Result<()> {
+    let fields = installation.secrets_mut().into_iter();
+    let missing = fields.filter(|field| field.reference().is_some());
+    let missing =
+        Vec::from_iter(missing.map(|field| format!("{} of {}", field.value, field.path.join("."))));
+    ensure!(
+        missing.is_empty(),
+        "nothing was changed, because these secrets are missing or empty: {}. Set them; `dump --secrets-dir` writes the stored ones",
+        missing.join(", ")
+    );
+    Ok(())
 }
 
 fn parse(text: &str) -> anyhow::Result<api::Installation> {
@@ -146,6 +160,20 @@ mod tests {
         assert_eq!(team.key.as_deref(), Some("from a file"));
         assert_eq!(team.authorization.as_deref(), Some("${env:HIDDEN}"));
         assert_eq!(installation.fleets.len(), 2);
+    }
+
+    #[test]
+    fn a_secret_without_a_value_is_not_applied() {
+        let resolve = |name: &str| {
+            let text = format!("destinations: {{team: {{url: '${{env:{name}}}'}}}}");
+            ensure_resolved(&mut load_text(&text).expect("a file"))
+        };
+        resolve("URL").expect("resolved");
+        let error = resolve("HIDDEN").expect_err("empty").to_string();
+        assert!(
+            error.contains("${env:HIDDEN} of destinations.team.url"),
+            "{error}"
+        );
     }
 
     #[test]

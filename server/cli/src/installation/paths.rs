@@ -15,6 +15,11 @@ const EXTENSIONS: [&str; 3] = ["yml", "yaml", "json"];
 #[error("{} has no *.yml, *.yaml or *.json file, so nothing was changed; subdirectories are not read", .0.display())]
 pub struct EmptyDirectoryError(PathBuf);
 
+/// With `--prune`, the resources of a file that is not read would be deleted.
+#[derive(Debug, thiserror::Error)]
+#[error("{} is not read, so --prune would delete what it defines; nothing was changed: name its directory too, or move it", .0.display())]
+pub struct UnreadFileError(pub PathBuf);
+
 /// Replaces each directory with its files, in name order. A file that is named twice counts once.
 pub fn expand(arguments: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
@@ -29,8 +34,6 @@ pub fn expand(arguments: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
         for entry in entries {
             if is_installation_file(&entry) {
                 files.push(entry);
-            } else {
-                warn_if_skipped(&entry, arguments);
             }
         }
         if files.len() == count_before {
@@ -68,19 +71,55 @@ fn is_installation_file(path: &Path) -> bool {
     known.any(|known| extension.eq_ignore_ascii_case(known)) && !path.is_dir()
 }
 
-/// A user who expects a subdirectory to be read would otherwise prune its resources unawares.
-fn warn_if_skipped(entry: &Path, arguments: &[PathBuf]) {
-    let Ok(files) = visible_entries(entry) else {
-        return;
-    };
-    let dir = resolve(entry);
-    let is_named = arguments
+/// Returns the first file that is not read of each directory below the arguments.
+pub fn unread_files(arguments: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
+    let read: HashSet<_> = expand(arguments)?
         .iter()
-        .any(|argument| resolve(argument).starts_with(&dir));
-    if !is_named && files.iter().any(|file| is_installation_file(file)) {
-        krakend_log::print_stderr!(
-            "warning: the subdirectory {} is not read: name it too, if its files belong to the installation",
-            entry.display()
-        );
+        .map(|file| resolve(file))
+        .collect();
+    let mut pending = arguments.to_vec();
+    let mut visited = HashSet::new();
+    let mut unread = Vec::new();
+    while let Some(dir) = pending.pop() {
+        // Links can form a cycle.
+        if krakend_settings::is_stdio(&dir) || !dir.is_dir() || !visited.insert(resolve(&dir)) {
+            continue;
+        }
+        // A directory that cannot be listed may hold anything.
+        let Ok(entries) = visible_entries(&dir) else {
+            unread.push(dir);
+            continue;
+        };
+        let mut files = entries.iter().filter(|entry| is_installation_file(entry));
+        unread.extend(files.find(|file| !read.contains(&resolve(file))).cloned());
+        pending.extend(entries);
+    }
+    Ok(unread)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_at_any_depth_is_unread_until_it_or_its_directory_is_named() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let root = dir.path();
+        for name in [
+            "root.yml",
+            "eu/shop/a.yml",
+            "eu/shop/b.yml",
+            "secrets/key",
+            ".git/a.json",
+        ] {
+            let path = root.join(name);
+            fs::create_dir_all(path.parent().expect("a parent")).expect("created");
+            fs::write(path, "{}").expect("written");
+        }
+        std::os::unix::fs::symlink(root, root.join("eu/loop")).expect("a link");
+        let unread = |named: &str| unread_files(&[root.into(), root.join(named)]).expect("listed");
+        assert_eq!(unread("root.yml"), [root.join("eu/shop/a.yml")]);
+        assert_eq!(unread("eu/shop/a.yml"), [root.join("eu/shop/b.yml")]);
+        assert!(unread("eu/shop").is_empty());
     }
 }

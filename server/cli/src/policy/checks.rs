@@ -11,11 +11,12 @@ use super::{
 };
 use crate::{
     api_path::{fleet_path, percent_encode},
-    client::{ApiClient, delete},
+    client::ApiClient,
     hint::fleet_flag,
     input::read_file,
     item::{ItemNotFoundError, format_fields},
     output::OutputFormat,
+    removal::RemovalConfirmation,
     resource_update::{HiddenSettings, update, update_with},
     tables::{or_dash, table},
 };
@@ -49,6 +50,8 @@ pub enum ExternalCheckCommand {
         /// Fleet to use
         #[arg(long, default_value = "default")]
         fleet: String,
+        #[command(flatten)]
+        confirmation: RemovalConfirmation,
     },
 }
 
@@ -155,13 +158,15 @@ impl ExternalCheckCommand {
                     update_with(client, &path, HiddenSettings::Retain, change).await?;
                 }
             }
-            Self::Remove { name, .. } => {
+            Self::Remove {
+                name, confirmation, ..
+            } => {
                 let is_known = before.checks.iter().any(|it| it.name == *name);
                 ensure!(
                     is_known,
                     "fleet {fleet} has no check {name}: `fleets policy` lists them"
                 );
-                delete(client, &path(name)).await?;
+                confirmation.delete(client, &path(name)).await?;
             }
         }
         output.print(&lookup::fetch(client, fleet).await?, format_policy)

@@ -15,6 +15,7 @@ mod precondition;
 mod problem;
 mod problem_types;
 mod read;
+mod removal;
 mod resource;
 mod routes;
 mod server;

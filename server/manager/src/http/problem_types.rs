@@ -25,7 +25,7 @@ const PROBLEM_TYPES: &[(u16, &str)] = &[
         "already-newest ambiguous-name api-key-exists catching-up clock-held clock-not-held drops-changes undeclared-loss failed-content feature-level fleet-in-use frozen \
          gossip-key-awaited gossip-key-in-use last-admin-token last-voter no-krakend no-newer-secret no-such-file no-successor \
          node-refuses node-silent not-judged-yet not-promotable not-restarted not-supported other-source quorum-at-risk refused rejected removed-manager rollout-state \
-         secret-not-held silent-manager stale-commit stale-parent stale-resource still-there team-state token-text-gone too-many unproven-source wiped-manager",
+         secret-not-held silent-manager stale-commit stale-parent stale-resource still-referenced still-there team-state token-text-gone too-many unconfirmed-removal unproven-source wiped-manager",
     ),
     (410, "events-gone version-pruned"),
     (413, "document-too-large too-large"),

@@ -22,6 +22,8 @@ use super::{
     precondition::{read_precondition, resource_response},
     problem::ApiError,
     read::{ReadOptions, linearizable, read_state},
+    removal,
+    server::workers::run_blocking,
     write::{self, CommittedWrite},
 };
 use crate::{propose::Precondition, publishing::require_fleet};
@@ -197,8 +199,25 @@ impl WriteRequest {
         resource: ResourceKey,
         command: Command,
     ) -> Result<Response, ApiError> {
+        if removal::is_guarded(&resource) {
+            self.review_removal(&resource, &command).await?;
+        }
         let written = self.update("DELETE", resource, &[], command).await?;
         Ok(written.no_content())
+    }
+
+    /// Fails if the command removes something that is still named, or whose loss is not confirmed.
+    pub async fn review_removal(
+        &self,
+        resource: &ResourceKey,
+        command: &Command,
+    ) -> Result<(), ApiError> {
+        let state = self.view().await?.state;
+        let resource = resource.clone();
+        let command = command.clone();
+        let consequences =
+            run_blocking(move || removal::review(&state, &resource, command)).await??;
+        removal::ensure_confirmed(&self.headers, &consequences)
     }
 
     async fn update(

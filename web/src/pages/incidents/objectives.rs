@@ -10,7 +10,6 @@ use crate::ui::button::{ActionButton, confirm};
 use crate::ui::cell;
 use crate::ui::dialog::ModalDialog;
 use crate::ui::layout::PageHeader;
-use gloo_net::http::Method;
 use krakend_api::{BudgetUse, Objective, ObjectiveList, Permission};
 use leptos::prelude::*;
 
@@ -147,10 +146,9 @@ fn confirm_removal(store: AppStore, name: &str) {
         cancel_label: "Keep it".to_owned(),
         confirm_label: "Remove it".to_owned(),
         dangerous: true,
-        run: api::write_action(
-            Method::DELETE,
+        run: api::removal_action(
             objective_path(store, name),
-            None,
+            api::Consequences::Shown,
             format!("{name} removed."),
         ),
     };

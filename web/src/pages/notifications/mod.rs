@@ -178,10 +178,9 @@ fn confirm_removal(store: AppStore, name: &str) {
         cancel_label: format!("Keep {name}"),
         confirm_label: format!("Remove {name}"),
         dangerous: true,
-        run: api::write_action(
-            Method::DELETE,
+        run: api::removal_action(
             destination_path(name),
-            None,
+            api::Consequences::Shown,
             format!("{name} removed."),
         ),
     };

@@ -214,10 +214,9 @@ fn confirm_removal(store: AppStore, name: &str) {
         cancel_label: "Keep it".to_owned(),
         confirm_label: "Remove it".to_owned(),
         dangerous: true,
-        run: api::write_action(
-            Method::DELETE,
+        run: api::removal_action(
             team_path(store, name, ""),
-            None,
+            api::Consequences::Unknown,
             format!("{name} removed."),
         ),
     };

@@ -26,6 +26,7 @@ use crate::http::{
     path::FleetPath,
     problem::ApiError,
     read::{ReadOptions, json_response, read_state},
+    removal,
     resource::{ResourceRead, WriteRequest},
     to_api,
 };
@@ -180,6 +181,10 @@ pub async fn create(
     Query(query): Query<CreateFleetQuery>,
     write: WriteRequest,
 ) -> Result<Response, ApiError> {
+    write
+        .api
+        .group
+        .inspect(|state| removal::ensure_no_inherited_rights(state, &fleet))?;
     let name = fleet.clone();
     let by = write.author();
     let gateway = match query.gateway.as_deref() {
@@ -210,12 +215,13 @@ pub async fn create(
 
 /// Remove a fleet that has no nodes, with its versions, join tokens, API keys and revocations
 ///
-/// The removed data can only be restored from a backup.
+/// The removed data can only be restored from a backup. Tokens and sign-in rules lose the fleet. A fleet that a promotion rule names
+/// is not removed.
 #[utoipa::path(
     delete,
     path = "/v1/fleets/{fleet}",
     operation_id = "delete_fleets_fleet",
-    params(common::Fleet, common::Update),
+    params(common::Fleet, common::Update, common::ConfirmRemoval),
     responses((status = 204, description = "Removed")),
 )]
 pub async fn remove(

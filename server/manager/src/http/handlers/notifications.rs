@@ -220,7 +220,7 @@ pub async fn set(
     delete,
     path = "/v1/notifications/{name}",
     operation_id = "remove_destination",
-    params(("name" = String, Path, example = "on-call"), common::Update),
+    params(("name" = String, Path, example = "on-call"), common::Update, common::ConfirmRemoval),
     responses((status = 204, description = "The destination is removed")),
 )]
 pub async fn remove(Path(name): Path<String>, write: WriteRequest) -> Result<Response, ApiError> {

@@ -240,7 +240,7 @@ pub async fn set(
     delete,
     path = "/v1/fleets/{fleet}/objectives/{name}",
     operation_id = "remove_objective",
-    params(common::Fleet, ("name" = String, Path, example = "checkout"), common::Update),
+    params(common::Fleet, ("name" = String, Path, example = "checkout"), common::Update, common::ConfirmRemoval),
     responses((status = 204, description = "The objective is removed")),
 )]
 pub async fn remove(

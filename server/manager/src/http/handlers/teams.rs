@@ -206,12 +206,12 @@ pub async fn show(
 
 /// Add a team, or replace its grant
 ///
-/// The team adopts the endpoints that the fleet serves under its prefixes. Nothing is published. Needs feature level 13.
+/// The team adopts the endpoints that the fleet serves under its prefixes. Nothing is published. Dropping a prefix needs a confirmation. Needs feature level 13.
 #[utoipa::path(
     put,
     path = "/v1/fleets/{fleet}/teams/{team}",
     operation_id = "set_team",
-    params(TeamPath, common::Update),
+    params(TeamPath, common::Update, common::ConfirmRemoval),
     request_body(content = api::TeamGrant),
     responses((status = 204, description = "The team is stored"), (status = 404)),
 )]
@@ -224,9 +224,9 @@ pub async fn set(
         "{\"prefixes\", \"hosts\", \"secrets\"?, \"required\"?, \"exempt\"?, \"namespaces\"?}";
     let grant = parse_json_object(&body, shape)?;
     let command = set_command(&fleet, &name, grant, &write.caller.name)?;
-    let written = write
-        .set(ResourceKey::Team(fleet, name), &body, command)
-        .await?;
+    let resource = ResourceKey::Team(fleet, name);
+    write.review_removal(&resource, &command).await?;
+    let written = write.set(resource, &body, command).await?;
     Ok(written.no_content())
 }
 
@@ -237,7 +237,7 @@ pub async fn set(
     delete,
     path = "/v1/fleets/{fleet}/teams/{team}",
     operation_id = "remove_team",
-    params(TeamPath, common::Update),
+    params(TeamPath, common::Update, common::ConfirmRemoval),
     responses((status = 204, description = "The team is removed")),
 )]
 pub async fn remove(

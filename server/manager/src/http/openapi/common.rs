@@ -42,6 +42,7 @@ common! {
     Limit: "Limit";
     /// The page size of lists that default to 1000 records per page.
     LongLimit: "LongLimit";
+    ConfirmRemoval: "ConfirmRemoval";
     Consistency: "Consistency";
     IfMatch: "IfMatch";
     IfNoneMatch: "IfNoneMatch";

@@ -28,6 +28,7 @@ use crate::http::{
     openapi::common,
     problem::ApiError,
     read::{ReadOptions, freshness_headers, json_response, linearizable, read_state},
+    removal,
     server::workers::run_blocking,
     write,
 };
@@ -43,7 +44,7 @@ const TOPICS: [WatchTopic; 3] = [
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct PruneQuery {
-    /// Also delete what the document lacks. A fleet with nodes, API keys or revocations is never deleted
+    /// Also delete what the document lacks. A fleet with nodes, API keys, revocations or a freeze is never deleted
     #[serde(default)]
     #[param(default = false)]
     prune: bool,
@@ -133,7 +134,7 @@ pub async fn diff(
     put,
     path = "/v1/installation",
     operation_id = "apply_installation",
-    params(PruneQuery, common::Timeout),
+    params(PruneQuery, common::ConfirmRemoval, common::Timeout),
     request_body(content = api::Installation),
     responses((status = 200, body = api::InstallationChanges), (status = 409)),
 )]
@@ -153,6 +154,7 @@ pub async fn apply(
         SecretHandling::Require,
     )
     .await?;
+    removal::ensure_confirmed(&headers, &plan.changes.consequences)?;
     // A repeated request plans only what is left to do, so it needs no key.
     headers.remove("idempotency-key");
     let has_preconditions = api.group.inspect(|state| state.meta().feature_level) >= IDENTITY_LEVEL;

@@ -3,7 +3,7 @@
 //! Each command is applied to a copy of the state. So the document is validated by the rules that
 //! the group will apply, and a command that changes nothing is dropped.
 
-use std::{collections::BTreeSet, fmt::Display};
+use std::fmt::Display;
 
 use axum::http::StatusCode;
 use krakend_api as api;
@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use super::{
     dump,
-    removals::removals,
+    removals::{check_references, removals},
     secrets::{self, SecretHandling},
 };
 use crate::http::{handlers::staged::declarations, path::parse_fleet_name};
@@ -28,7 +28,7 @@ use crate::{
             teams,
         },
         problem::ApiError,
-        to_api,
+        removal, to_api,
     },
     incidents::objectives::parse_objective,
     notifications,
@@ -68,6 +68,7 @@ pub fn plan(
     let mut planner = Planner {
         state: state.clone(),
         steps: Vec::new(),
+        consequences: Vec::new(),
         by: &options.by,
     };
     let mut removals = removals(&current, &desired, &options.by)?;
@@ -89,7 +90,7 @@ pub fn plan(
             unlisted.push(place(&resource).join("."));
         }
     }
-    planner.check_references()?;
+    check_references(state, &planner.state, &desired, &planner.steps)?;
     let before = dump::without_secrets(state);
     let after = dump::without_secrets(&planner.state);
     let changes = planner.steps.iter().map(|step| {
@@ -105,13 +106,14 @@ pub fn plan(
             changes: changes.collect(),
             unlisted,
             unchecked_secrets,
+            consequences: planner.consequences,
         },
         steps: planner.steps,
     })
 }
 
 /// The keys that lead to a resource in the document.
-fn place(resource: &ResourceKey) -> Vec<&str> {
+pub fn place(resource: &ResourceKey) -> Vec<&str> {
     match resource {
         ResourceKey::RuleCombination => vec!["combine_sign_in_rules"],
         ResourceKey::Fleet(fleet) => vec!["fleets", fleet.as_str()],
@@ -153,6 +155,7 @@ struct Planner<'a> {
     /// The state after the steps so far.
     state: ClusterState,
     steps: Vec<Step>,
+    consequences: Vec<String>,
     by: &'a str,
 }
 
@@ -203,6 +206,8 @@ impl Planner<'_> {
         fleet: &FleetName,
         definition: &api::FleetDefinition,
     ) -> Result<(), ApiError> {
+        removal::ensure_no_inherited_rights(&self.state, fleet)
+            .map_err(|error| invalid("fleets", error))?;
         let by = self.by;
         let name = fleet.clone();
         let creation = match definition.gateway.map(to_api::gateway_from_api) {
@@ -314,13 +319,26 @@ impl Planner<'_> {
     }
 
     fn remove(&mut self, resource: ResourceKey, command: Command) -> Result<(), ApiError> {
+        // A sign-in rule may have ended with its team.
+        if self.state.revision(&resource).is_none() {
+            return Ok(());
+        }
         let command = match &resource {
+            ResourceKey::Fleet(fleet) if self.state.freeze(fleet).is_some() => {
+                Err("the fleet is frozen, so it is not pruned: list it, or unfreeze it".into())
+            }
             ResourceKey::Fleet(fleet) if self.state.has_access_entries(fleet) => {
                 Err("the fleet has API keys or revocations, so it is not pruned: list it, or remove it with `fleets remove`".into())
             }
             _ => Ok(command),
         };
-        self.add(resource, command)
+        let known_count = self.consequences.len();
+        let removed = format!("the {resource} is removed");
+        self.add(resource, command)?;
+        if self.consequences.len() == known_count {
+            self.consequences.push(removed);
+        }
+        Ok(())
     }
 
     /// Applies a command to the copy of the state, and keeps it as a step if it changes the resource.
@@ -332,6 +350,7 @@ impl Planner<'_> {
         let place = place(&resource).join(".");
         let command = command.map_err(|reason| invalid(&place, reason))?;
         let revision = self.state.revision(&resource);
+        let before = self.state.clone();
         let entry = LogEntry {
             time_ms: self.state.meta().time_ms,
             command,
@@ -351,38 +370,12 @@ impl Planner<'_> {
             );
             return Err(invalid(&place, reason));
         }
+        self.consequences
+            .extend(removal::consequences(&before, &self.state, &resource));
         self.steps.push(Step {
             precondition: Precondition { resource, revision },
             command: entry.command,
         });
-        Ok(())
-    }
-
-    /// Rejects the removal of a fleet that a remaining destination or rule names.
-    fn check_references(&self) -> Result<(), ApiError> {
-        let removed: BTreeSet<_> = self
-            .steps
-            .iter()
-            .filter_map(|step| match &step.command {
-                Command::RemoveFleet { name, .. } => Some(name.clone()),
-                _ => None,
-            })
-            .collect();
-        let destinations = self.state.destinations();
-        let destinations =
-            destinations.map(|(name, stored)| ("destinations", name, &stored.config.fleets));
-        let rules = self
-            .state
-            .sign_in_rules()
-            .map(|(name, rule)| ("sign_in_rules", name, &rule.fleets));
-        for (section, name, fleets) in destinations.chain(rules) {
-            if let Some(fleet) = fleets.intersection(&removed).next() {
-                return Err(invalid(
-                    &format!("{section}.{name}"),
-                    format!("it names the fleet {fleet}, which would be pruned"),
-                ));
-            }
-        }
         Ok(())
     }
 }

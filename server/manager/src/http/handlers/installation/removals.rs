@@ -2,10 +2,11 @@
 
 use krakend_api as api;
 use krakend_domain::{
-    Command, FleetName, FleetVariables, JudgeSettings, NotificationCommand, PromotionCommand,
-    ResourceKey,
+    ClusterState, Command, FleetName, FleetVariables, JudgeSettings, NotificationCommand,
+    PromotionCommand, ResourceKey,
 };
 
+use super::plan::{Step, invalid, place};
 use crate::http::{handlers::staged::declarations, path::parse_fleet_name};
 use crate::http::{
     handlers::{
@@ -15,6 +16,7 @@ use crate::http::{
         teams,
     },
     problem::ApiError,
+    removal,
 };
 
 fn destination_removal(name: &str) -> Command {
@@ -78,6 +80,38 @@ pub fn removals(
         }
     }
     Ok(removals)
+}
+
+/// Rejects the removal of a fleet or a team that the remaining resources name.
+pub fn check_references(
+    before: &ClusterState,
+    after: &ClusterState,
+    desired: &api::Installation,
+    steps: &[Step],
+) -> Result<(), ApiError> {
+    for step in steps {
+        let resource = &step.precondition.resource;
+        removal::ensure_unreferenced(before, after, resource)
+            .map_err(|error| invalid(&place(resource).join("."), error))?;
+        let Command::RemoveFleet { name: fleet, .. } = &step.command else {
+            continue;
+        };
+        // The removal has taken the fleet from the stored rules, so the document's are searched.
+        let destinations = desired.destinations.iter();
+        let destinations =
+            destinations.map(|(name, destination)| ("destinations", name, &destination.fleets));
+        let rules = desired.sign_in_rules.iter();
+        let rules = rules.map(|(name, rule)| ("sign_in_rules", name, &rule.fleets));
+        for (section, name, fleets) in destinations.chain(rules) {
+            if fleets.iter().any(|named| named == fleet.as_str()) {
+                return Err(invalid(
+                    &format!("{section}.{name}"),
+                    format!("it names the fleet {fleet}, which would be pruned"),
+                ));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn removals_in_fleet(

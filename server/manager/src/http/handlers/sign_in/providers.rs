@@ -130,7 +130,7 @@ pub async fn set(
     delete,
     path = "/v1/sign-in/providers/{name}",
     operation_id = "remove_sign_in_provider",
-    params(("name" = String, Path, example = "company", pattern = "^[A-Za-z0-9._-]{1,63}$"), common::Update),
+    params(("name" = String, Path, example = "company", pattern = "^[A-Za-z0-9._-]{1,63}$"), common::Update, common::ConfirmRemoval),
     responses((status = 204, description = "The provider is removed")),
 )]
 pub async fn remove(Path(name): Path<String>, write: WriteRequest) -> Result<Response, ApiError> {

@@ -120,7 +120,7 @@ pub async fn set(
     delete,
     path = "/v1/sign-in/rules/{name}",
     operation_id = "remove_sign_in_rule",
-    params(("name" = String, Path, example = "orders-team", pattern = "^[A-Za-z0-9._-]{1,63}$"), common::Update),
+    params(("name" = String, Path, example = "orders-team", pattern = "^[A-Za-z0-9._-]{1,63}$"), common::Update, common::ConfirmRemoval),
     responses((status = 204, description = "The rule is removed")),
 )]
 pub async fn remove(Path(name): Path<String>, write: WriteRequest) -> Result<Response, ApiError> {

@@ -112,7 +112,7 @@ pub async fn set(
     delete,
     path = "/v1/fleets/{fleet}/policy/checks/{name}",
     operation_id = "remove_external_check",
-    params(common::Fleet, ("name" = String, Path, example = "payments"), common::Update),
+    params(common::Fleet, ("name" = String, Path, example = "payments"), common::Update, common::ConfirmRemoval),
     responses((status = 204, description = "The check is removed, or did not exist")),
 )]
 pub async fn remove(
