@@ -1,11 +1,11 @@
 //! Requests to the manager that served the page.
 
 use super::model::AsyncAction;
-use crate::pure::format;
+use crate::pure::{format, precondition::ShownResource};
 use gloo_net::http::{Method, RequestBuilder, Response};
 use krakend_api::{CONFIRM_REMOVAL_HEADER, PROBLEM_CONTENT_TYPE, Problem, Session};
 use serde::de::DeserializeOwned;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use web_sys::{RequestCache, RequestCredentials};
@@ -132,6 +132,34 @@ pub async fn write(
     send(method, path, body, &all_headers).await
 }
 
+/// Like [`write`], for a form that replaces a resource. Lists have no ETags of their items, so this reads the resource again, and
+/// makes the write conditional on that state.
+///
+/// # Errors
+/// Also fails if the resource is no longer as the form has shown it.
+pub async fn replace(
+    method: Method,
+    path: &str,
+    body: Option<&str>,
+    headers: &[(&str, &str)],
+    shown: &ShownResource,
+) -> Result<String, RequestError> {
+    let response = fetch(Method::GET, path, None, &[]).await?;
+    let etag = response.headers().get("etag");
+    let stored = match read_body(response).await {
+        Err(failure) if failure.is_not_found() => Value::Null,
+        text => parse(&text?)?,
+    };
+    let Some(precondition) = shown.precondition(&stored, etag.as_deref()) else {
+        return Err(RequestError::Status {
+            status: 409,
+            detail: "Somebody has changed this since you opened the form, so nothing was saved. Open it again.".to_owned(),
+            problem: Box::default(),
+        });
+    };
+    write(method, path, body, &[headers, &[precondition]].concat()).await
+}
+
 /// Returns an action that sends a write request, ignores the response body and yields `success_message` for the toast.
 pub fn write_action(
     method: Method,
@@ -230,7 +258,10 @@ async fn send(
     body: Option<&str>,
     headers: &[(&str, &str)],
 ) -> Result<String, RequestError> {
-    let response = fetch(method, path, body, headers).await?;
+    read_body(fetch(method, path, body, headers).await?).await
+}
+
+async fn read_body(response: Response) -> Result<String, RequestError> {
     if response.ok() {
         return response.text().await.map_err(|_| RequestError::NoResponse);
     }

@@ -234,7 +234,7 @@ fn CreateFleetDialog(store: AppStore, open: RwSignal<bool>) -> impl IntoView {
                 engines.find(|it| engine.get_untracked() == engine_name(*it)),
             );
             spawn_local(async move {
-                match api::write(Method::PUT, &url, None, &[]).await {
+                match api::write(Method::PUT, &url, None, &[("If-None-Match", "*")]).await {
                     Ok(_) => {
                         open.set(false);
                         store.show_toast(format!("{name} is ready for its first node."), false);

@@ -26,6 +26,7 @@ pub mod log_axis;
 pub mod nodes;
 pub mod objective;
 pub mod policy;
+pub mod precondition;
 pub mod promotion;
 pub mod removed_endpoints;
 pub mod request_search;

@@ -3,6 +3,7 @@
 use super::control::SegmentedControl;
 use crate::data::api::{self, RequestError};
 use crate::data::store::AppStore;
+use crate::pure::precondition::ShownResource;
 use gloo_net::http::Method;
 use leptos::prelude::*;
 use leptos::task::spawn_local;
@@ -16,6 +17,8 @@ pub struct DialogSubmission {
     open: RwSignal<bool>,
     error: RwSignal<Option<String>>,
     is_busy: RwSignal<bool>,
+    /// Set if the form replaces a resource.
+    shown: Option<StoredValue<ShownResource>>,
     /// Whether the form shows what its present values would remove.
     shows_consequences: RwSignal<bool>,
 }
@@ -27,7 +30,17 @@ impl DialogSubmission {
             open,
             error: RwSignal::new(None),
             is_busy: RwSignal::new(false),
+            shown: None,
             shows_consequences: RwSignal::new(false),
+        }
+    }
+
+    /// Makes the form's write fail if the resource no longer has `value` at this JSON pointer.
+    #[must_use]
+    pub fn replacing(self, pointer: &'static str, value: Value) -> Self {
+        Self {
+            shown: Some(StoredValue::new(ShownResource { pointer, value })),
+            ..self
         }
     }
 
@@ -56,12 +69,17 @@ impl DialogSubmission {
 
     pub fn send(self, method: Method, path: String, body: &Value, on_response: ResponseHandler) {
         let body = body.to_string();
+        let shown = self.shown.map(|shown| shown.get_value());
         self.is_busy.set(true);
         self.error.set(None);
         spawn_local(async move {
             let is_confirmed = self.shows_consequences.try_get_untracked() == Some(true);
             let confirmation = is_confirmed.then_some(api::REMOVAL_CONFIRMED);
-            let response = api::write(method, &path, Some(&body), confirmation.as_slice()).await;
+            let headers = confirmation.as_slice();
+            let response = match &shown {
+                Some(shown) => api::replace(method, &path, Some(&body), headers, shown).await,
+                None => api::write(method, &path, Some(&body), headers).await,
+            };
             self.shows_consequences.try_set(
                 response
                     .as_ref()

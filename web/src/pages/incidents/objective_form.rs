@@ -31,6 +31,7 @@ pub(super) fn objective_form(
     existing: Memo<Vec<Objective>>,
 ) -> AnyView {
     let is_new = edited.is_none();
+    let shown = json!(edited.as_ref().map(|objective| &objective.definition));
     let initial = edited
         .as_ref()
         .map(|objective| ObjectiveForm::from(&objective.definition))
@@ -53,7 +54,7 @@ pub(super) fn objective_form(
         };
         form.to_definition()
     });
-    let submission = DialogSubmission::new(store, open);
+    let submission = DialogSubmission::new(store, open).replacing("/definition", shown);
     let submit = move || {
         let name = name.get_untracked().trim().to_owned();
         if name.is_empty() {

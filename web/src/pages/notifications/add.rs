@@ -4,6 +4,7 @@ use super::{FORMATS, destination_path};
 use crate::data::api;
 use crate::data::store::AppStore;
 use crate::pure::objective;
+use crate::pure::precondition::ShownResource;
 use crate::ui::command::CopyableCommand;
 use crate::ui::control::{FleetCheckboxes, SegmentedControl};
 use crate::ui::dialog::ModalDialog;
@@ -83,6 +84,13 @@ fn dialog_body(
         RwSignal::new(None::<String>),
         RwSignal::new(false),
     );
+    let replaces = move || {
+        existing.with(|all| {
+            all.iter()
+                .flatten()
+                .any(|it| it.name == form.name.get().trim())
+        })
+    };
     let submit = move |_| {
         let name = form.name.get_untracked().trim().to_owned();
         if name.is_empty() {
@@ -94,12 +102,16 @@ fn dialog_body(
             Ok(request) => request,
             Err(message) => return error.set(Some(message)),
         };
+        let shown = ShownResource {
+            pointer: "/name",
+            value: serde_json::json!(untrack(replaces).then_some(&name)),
+        };
         is_busy.set(true);
         spawn_local(async move {
             let body = serde_json::to_string(&request).unwrap_or_default();
             // The form has no field for the CA certificates of the destination that it replaces.
             let path = destination_path(&name) + "?retain=true";
-            let response = api::write(Method::PUT, &path, Some(&body), &[]).await;
+            let response = api::replace(Method::PUT, &path, Some(&body), &[], &shown).await;
             store.refresh_soon();
             is_busy.try_set(false);
             match response
@@ -111,13 +123,6 @@ fn dialog_body(
                 Err(failure) => drop(error.try_set(Some(failure.message()))),
             }
         });
-    };
-    let replaces = move || {
-        existing.with(|all| {
-            all.iter()
-                .flatten()
-                .any(|it| it.name == form.name.get().trim())
-        })
     };
     move || {
         match signing_key.get() {

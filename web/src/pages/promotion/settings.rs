@@ -104,7 +104,8 @@ impl SettingsDialogs {
         if let Some(refusal) = self.refusal() {
             return read_only(self.shows_variables, lines, refusal);
         }
-        let submission = DialogSubmission::new(self.store, self.shows_variables);
+        let submission = DialogSubmission::new(self.store, self.shows_variables)
+            .replacing("/variables", json!(opened.variables));
         let text = RwSignal::new(lines);
         let submit = move || {
             let variables = match promotion::parse_variables(&text.get_untracked()) {
@@ -115,20 +116,9 @@ impl SettingsDialogs {
                     ));
                 }
             };
-            let opened = opened.clone();
-            let path = self.path("variables");
-            spawn_local(async move {
-                if api::get::<FleetVariables>(&path)
-                    .await
-                    .is_ok_and(|stored| stored != opened)
-                {
-                    return submission.fail(
-                        "The variables have changed since you opened them. Open them again.",
-                    );
-                }
-                let saved = submission.close_with("The variables are saved.".to_owned());
-                submission.send(Method::PUT, path, &json!({ "variables": variables }), saved);
-            });
+            let saved = submission.close_with("The variables are saved.".to_owned());
+            let body = json!({ "variables": variables });
+            submission.send(Method::PUT, self.path("variables"), &body, saved);
         };
         let fields = view! {
             <p class="note">"Each owner gets these values with its next publication or promotion. Secrets belong on the nodes."</p>
@@ -146,7 +136,8 @@ impl SettingsDialogs {
                 refusal,
             );
         }
-        let submission = DialogSubmission::new(self.store, self.shows_rule);
+        let submission =
+            DialogSubmission::new(self.store, self.shows_rule).replacing("", json!(rule));
         let from = RwSignal::new(
             rule.as_ref()
                 .map(|rule| rule.from.clone())

@@ -15,7 +15,8 @@ pub fn grant_form(
     edited: Option<Team>,
     teams: Memo<Vec<Team>>,
 ) -> AnyView {
-    let submission = DialogSubmission::new(store, open);
+    let shown = json!(edited.as_ref().map(|team| &team.grant));
+    let submission = DialogSubmission::new(store, open).replacing("/grant", shown);
     let is_new = edited.is_none();
     let name = RwSignal::new(
         edited
