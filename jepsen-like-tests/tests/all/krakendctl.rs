@@ -88,7 +88,9 @@ async fn it_saves_a_backup_and_its_messages_name_the_right_program() -> Result<(
     )?;
     let frozen = krakendctl(&group, "fleets freeze --config profiles.yml", 0)?;
     ensure!(frozen.contains("fleet shop is frozen"), "{frozen}");
-    let revoked = krakendctl(&group, "revocations add sub a --wait", 0)?;
+    let refused = krakendctl(&group, "revocations add sub a --wait", 1)?;
+    ensure!(refused.contains("select one of shop"), "{refused}");
+    let revoked = krakendctl(&group, "revocations add sub a --fleet default", 0)?;
     ensure!(revoked.contains("fleet default has no nodes"), "{revoked}");
     for listing in ["stats", "queue", "teams", "config list"] {
         let empty = krakendctl(&group, &format!("{listing} --config profiles.yml"), 0)?;

@@ -10,6 +10,9 @@ use crate::{Freeze, GatewayKind, RolloutPhase, RolloutSummary};
 pub struct Fleet {
     pub name: String,
     pub nodes: u32,
+    /// Whether it has nodes, or the group still knows of earlier ones.
+    #[serde(default)]
+    pub has_had_nodes: bool,
     /// Number of the newest version; absent before the first publication.
     pub version: Option<u64>,
     pub digest: Option<String>,

@@ -74,6 +74,7 @@ pub fn parse_for_caller(
 ) -> Result<ArgMatches, clap::Error> {
     let mut line = Vec::from_iter(line);
     let mut matches = parse(program.clone(), line.clone())?;
+    default_fleet::note_flag(&matches);
     let defaults =
         client_options(&matches).and_then(|options| token_defaults::look_up(&matches, &options));
     let TokenDefaults { fleet, team } = defaults.unwrap_or_default();

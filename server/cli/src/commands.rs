@@ -11,7 +11,7 @@ use super::{
     budget::BudgetCommand,
     changes::QueueArgs,
     client::ApiClient,
-    clock, configuration, debug_archive, empty_fleet, events, feature_level,
+    clock, configuration, debug_archive, default_fleet, empty_fleet, events, feature_level,
     fleets::FleetsCommand,
     incidents::{IncidentListArgs, IncidentsCommand},
     installation::{ApplyArgs, DumpArgs, InstallationFileArgs},
@@ -208,6 +208,15 @@ impl OperatorCommand {
 pub async fn run(command: OperatorCommand, options: &ClientOptions) -> anyhow::Result<()> {
     let changed_fleet = command.changed_fleet().map(str::to_owned);
     let connected = OnceCell::new();
+    let creates_join_token = matches!(
+        command,
+        OperatorCommand::Token(tokens::TokenCommand::CreateJoin { .. })
+    );
+    let changes_default = changed_fleet.as_deref() == Some(default_fleet::BUILT_IN);
+    if (changes_default || creates_join_token) && default_fleet::is_implied() {
+        let client = ApiClient::new(options)?;
+        empty_fleet::ensure_default_is_meant(connected.get_or_init(|| client)).await?;
+    }
     dispatch(command, options, &connected).await?;
     if let (Some(fleet), Some(client)) = (changed_fleet, connected.get()) {
         empty_fleet::report(client, &fleet).await;

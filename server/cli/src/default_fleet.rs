@@ -4,14 +4,18 @@
 //! Only a `--fleet` that defaults to `default` follows it. As an optional filter, or as a token's
 //! binding, the flag's absence means all fleets, and that must not depend on the environment.
 
-use std::sync::OnceLock;
+use std::sync::{
+    OnceLock,
+    atomic::{AtomicBool, Ordering},
+};
 
-use clap::{Arg, Command};
+use clap::{Arg, ArgMatches, Command, parser::ValueSource};
 
 /// The fleet that every group has.
 pub const BUILT_IN: &str = "default";
 
 static CONFIGURED: OnceLock<String> = OnceLock::new();
+static LACKS_FLAG: AtomicBool = AtomicBool::new(false);
 
 /// Only the first call counts.
 pub fn configure(fleet: String) {
@@ -20,6 +24,24 @@ pub fn configure(fleet: String) {
 
 pub fn configured() -> Option<&'static str> {
     CONFIGURED.get().map(String::as_str)
+}
+
+/// Records whether the parsed command has left its `--fleet` to the default.
+pub fn note_flag(matches: &ArgMatches) {
+    LACKS_FLAG.store(lacks_flag(matches), Ordering::Relaxed);
+}
+
+fn lacks_flag(matches: &ArgMatches) -> bool {
+    if let Some((_, inner)) = matches.subcommand() {
+        return lacks_flag(inner);
+    }
+    matches!(matches.try_contains_id("fleet"), Ok(true))
+        && matches.value_source("fleet") == Some(ValueSource::DefaultValue)
+}
+
+/// Whether the command uses the built-in fleet only because nothing has named one.
+pub fn is_implied() -> bool {
+    LACKS_FLAG.load(Ordering::Relaxed) && configured().is_none()
 }
 
 pub fn name() -> &'static str {
@@ -74,6 +96,22 @@ mod tests {
             "fleet"
         };
         matches.get_one::<String>(id).cloned()
+    }
+
+    #[test]
+    fn naming_the_built_in_fleet_differs_from_naming_none() {
+        for (line, expected) in [
+            ("revocations add sub a", true),
+            ("revocations add sub a --fleet default", false),
+            ("teams set a", true),
+            ("teams --fleet default set a", false),
+            ("whoami", false),
+        ] {
+            let program =
+                OperatorCommand::augment_subcommands(Command::new("m").no_binary_name(true));
+            let matches = program.try_get_matches_from(line.split(' ')).expect(line);
+            assert_eq!(lacks_flag(&matches), expected, "{line}");
+        }
     }
 
     #[test]

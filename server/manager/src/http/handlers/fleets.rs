@@ -124,6 +124,8 @@ fn to_api_fleet(state: &ClusterState, fleet: &FleetRecord) -> api::Fleet {
         live_nodes: None,
         name: fleet.name.to_string(),
         nodes: nodes.len() as u32,
+        has_had_nodes: state.nodes_of(&fleet.name).next().is_some()
+            || state.former_nodes().any(|node| node.fleet == fleet.name),
         running_gateways: gateways.map(to_api::gateway).collect(),
         version: newest.map(|version| version.number),
         digest: newest.map(|version| version.digest.to_string()),
