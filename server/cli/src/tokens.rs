@@ -94,7 +94,7 @@ pub enum TokenCommand {
         #[arg(value_name = "BOOL", value_parser = clap::builder::BoolishValueParser::new())]
         enabled: Option<bool>,
     },
-    /// End a person's sessions, and list the tokens that the person has made
+    /// End a person's sessions, and list the tokens that the person has made; exits with 1 while any of them works
     SignOut {
         /// The person's name in `token list --signed-in` or the audit trail, the account's subject, or a token's name or id
         person: String,

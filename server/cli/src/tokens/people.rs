@@ -5,7 +5,7 @@ use serde_json::json;
 
 use crate::{
     client::{ApiClient, ApiRequest},
-    output::OutputFormat,
+    output::{ExitCodeError, OutputFormat},
     table::TextTable,
 };
 
@@ -24,7 +24,14 @@ pub async fn sign_out(
         .request(ApiRequest::post("/v1/sign-outs", &body))
         .await?;
     let result: api::SignOut = serde_json::from_slice(&response)?;
-    output.print(&result, |result| format_sign_out(person, result))
+    output.print(&result, |result| format_sign_out(person, result))?;
+    if result.revoked || (result.tokens.is_empty() && result.join_tokens.is_empty()) {
+        return Ok(());
+    }
+    Err(ExitCodeError::with_code(
+        1,
+        format!("{person} still has access"),
+    ))
 }
 
 fn format_sign_out(person: &str, result: &api::SignOut) -> String {
@@ -104,4 +111,27 @@ fn format_combination(combination: &api::RuleCombination) -> String {
     }
     parts.push("`token combine-rules true` adds their rights up".into());
     parts.join("\n\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_support::mock_manager;
+
+    #[tokio::test]
+    async fn a_sign_out_fails_while_a_token_remains() {
+        for (join_tokens, revoked, succeeds) in
+            [(0, false, true), (1, false, false), (1, true, true)]
+        {
+            let response = api::SignOut {
+                join_tokens: vec!["id".into(); join_tokens],
+                revoked,
+                ..api::SignOut::default()
+            };
+            let (client, _requests) =
+                mock_manager(vec![("200 OK", json!(response).to_string())]).await;
+            let result = sign_out(&client, "maria", revoked, OutputFormat::Json).await;
+            assert_eq!(result.is_ok(), succeeds, "{response:?}");
+        }
+    }
 }

@@ -56,6 +56,11 @@ pub async fn sign_out(write: WriteRequest, body: Bytes) -> Result<Response, ApiE
     let person = find_person(&state, name)?;
     let tokens = state
         .tokens_of(&person)
+        .filter(|token| {
+            token
+                .expires_ms
+                .is_none_or(|expiry| expiry > state.meta().time_ms)
+        })
         .map(|token| to_api_token(&state, token));
     let (sessions, tokens): (Vec<_>, Vec<_>) = tokens.partition(|token| token.exchanged);
     let result = api::SignOut {
