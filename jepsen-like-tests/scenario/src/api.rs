@@ -12,6 +12,16 @@ use crate::http::{HttpRequest, HttpResponse};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 
+/// The feature level from which a fleet without a policy has a canary.
+pub const DEFAULT_POLICY_LEVEL: u64 = 15;
+
+/// The request after which a fleet's versions go to all nodes at once.
+#[must_use]
+pub fn policy_opt_out(fleet: &str) -> HttpRequest {
+    let policy = json!({"canary": "0", "batches": "rest", "verify_s": 0});
+    HttpRequest::json("PUT", format!("/v1/fleets/{fleet}/policy"), &policy)
+}
+
 /// An API client that fails over between managers.
 #[derive(Clone, Debug)]
 pub struct ApiClient {
@@ -100,6 +110,7 @@ impl ApiClient {
     }
 
     /// Publishes a version to the fleet `default`. `parent` is the digest of the newest version, or `None` for the first.
+    /// With the first, the fleet opts out of the default policy.
     ///
     /// # Errors
     /// The version was not accepted within `timeout`.
@@ -109,6 +120,12 @@ impl ApiClient {
         parent: Option<&str>,
         timeout: Duration,
     ) -> Result<PublishedVersion> {
+        if parent.is_none() {
+            let level = self.get("/v1/feature-level").await?;
+            if level["level"].as_u64() >= Some(DEFAULT_POLICY_LEVEL) {
+                self.write(policy_opt_out("default"), timeout).await?;
+            }
+        }
         let request = HttpRequest::get("/v1/fleets/default/versions")
             .with_body("POST", Bytes::from(document.to_string()));
         let request = match parent {

@@ -55,13 +55,11 @@ async fn labels_are_displayed(page: &DashboardPage<'_>, dir: &Path, pool: &NodeP
 
 async fn a_policy_is_set_and_the_fleet_frozen(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
     page.open("/configuration", "Configuration").await?;
-    page.wait_for_element("recommended-policy").await?;
-    page.screenshot_and_audit(dir, "policy-offer").await?;
     page.click("policy").await?;
     page.wait_for_text("policy-preview", "all nodes at once")
         .await?;
     let select_custom =
-        "document.querySelector('dialog[open] .segments button:last-child').click()";
+        "document.querySelector('dialog[open] .segments button:nth-child(3)').click()";
     page.browser.run_script(select_custom).await?;
     page.wait_for_element("canary").await?;
     page.paste("canary", "many").await?;

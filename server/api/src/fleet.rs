@@ -33,7 +33,7 @@ pub struct Fleet {
     /// and while every node refuses the newest.
     #[serde(default)]
     pub completed_version: Option<u64>,
-    /// Whether its rollouts are staged.
+    /// Whether its rollouts are staged, by its own policy or by the default.
     #[serde(default)]
     pub has_policy: bool,
     #[serde(default)]

@@ -40,6 +40,19 @@ pub struct RolloutPolicy {
     pub when_quiet: Option<WhenQuiet>,
 }
 
+impl RolloutPolicy {
+    /// The opt-out from the default policy: a version goes to all nodes at once.
+    #[must_use]
+    pub fn opt_out() -> Self {
+        Self {
+            canary: Some("0".into()),
+            batches: Some("rest".into()),
+            verify_s: Some(0),
+            ..Self::default()
+        }
+    }
+}
+
 /// What a failed rollout does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -65,10 +78,13 @@ pub enum WhenQuiet {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct FleetPolicy {
     pub fleet: String,
-    /// As it was set. Without one, a version goes to all nodes at once.
+    /// As it was set. `{"canary": "0", "batches": "rest", "verify_s": 0}` sends a version to all nodes at once.
     pub policy: Option<RolloutPolicy>,
+    /// The policy that applies because none is set. Absent below feature level 15.
+    #[serde(default)]
+    pub default_policy: Option<RolloutPolicy>,
     pub freeze: Option<Freeze>,
-    /// What a rollout would do if it began now; absent without a policy.
+    /// What a rollout would do if it began now; absent if a version would go to all nodes at once.
     pub preview: Option<RolloutPreview>,
     /// Absent from managers of release 0.1.
     #[serde(default)]
@@ -78,9 +94,6 @@ pub struct FleetPolicy {
     /// Set if only an admin can change or override the policy.
     #[serde(default)]
     pub enforcement: Option<Enforcement>,
-    /// Absent below feature level 14.
-    #[serde(default)]
-    pub declarations: Option<crate::DeclarationRule>,
     /// Set if sources must have served in another fleet first.
     #[serde(default)]
     pub promotion: Option<crate::PromotionRule>,

@@ -59,8 +59,8 @@ pub use wait::may_abort;
 pub enum ConfigCommand {
     /// Publish a KrakenD configuration as the fleet's next version
     ///
-    /// The version is sent to all nodes at once, unless the fleet has a rollout policy (`fleets policy`) or rollout flags are
-    /// given. Rollout flags override the policy for this publication only.
+    /// The version follows the fleet's rollout policy (`fleets policy`), by default one canary for one minute. Rollout flags
+    /// override the policy for this publication only.
     Publish(PublishArgs),
     /// Publish a node's local configuration to its fleet: a manually edited file, or the node's own configuration if the fleet has
     /// no version yet

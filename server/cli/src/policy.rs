@@ -49,7 +49,9 @@ pub struct FleetPolicyArgs {
 enum PolicyPreset {
     /// Canary, batches and verification windows sized for the fleet when each rollout starts; flags override them, and other settings stay
     Recommended,
-    /// No policy: a version is sent to all nodes at once
+    /// One canary for one minute, as in a new fleet; a fleet without requests switches at once
+    Default,
+    /// No canary and no rollback: a version is sent to all nodes at once
     None,
 }
 
@@ -59,7 +61,6 @@ impl FleetPolicyArgs {
             && self.flags.is_empty()
             && self.judge.is_empty()
             && self.promotion.is_empty()
-            && self.require_declarations.is_none()
         {
             return None;
         }
@@ -68,31 +69,29 @@ impl FleetPolicyArgs {
 
     pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         let (fleet, flags) = (self.fleet.as_str(), &self.flags);
-        if !self.judge.is_empty() && self.preset != Some(PolicyPreset::None) {
+        self.check_usage()?;
+        if !self.judge.is_empty() {
             require_judge_support(&fetch(client, fleet).await?)?;
         }
         self.promotion.store(client, fleet).await?;
+        let path = fleet_path(fleet, "/policy");
         let mut fleet_policy = match self.preset {
             None if flags.is_empty() => fetch(client, fleet).await?,
-            None | Some(PolicyPreset::Recommended) => {
-                let change = |stored: Option<api::FleetPolicy>| {
-                    Ok(self.apply_to(stored.and_then(|stored| stored.policy)))
-                };
-                serde_json::from_slice(
-                    &update(client, &fleet_path(fleet, "/policy"), change).await?,
-                )?
-            }
-            Some(PolicyPreset::None) if flags.is_empty() && self.judge.is_empty() => {
-                delete(client, &fleet_path(fleet, "/policy")).await?;
+            Some(PolicyPreset::Default) => {
+                delete(client, &path).await?;
                 fetch(client, fleet).await?
             }
-            Some(PolicyPreset::None) => {
-                let text = "`none` removes the policy, and flags change it: omit one or the other";
-                return Err(ExitCodeError::with_code(EXIT_USAGE, text));
+            _ => {
+                let default_policy = fetch(client, fleet).await?.default_policy;
+                let change = |stored: Option<api::FleetPolicy>| {
+                    let stored = stored.and_then(|stored| stored.policy);
+                    Ok(self.apply_to(stored, default_policy.clone()))
+                };
+                serde_json::from_slice(&update(client, &path, change).await?)?
             }
         };
         let current = fleet_policy.judge.clone().unwrap_or_default();
-        let resets_judge = self.replace || self.preset == Some(PolicyPreset::None);
+        let resets_judge = self.replace || self.is_reset();
         let change = |stored: Option<api::JudgeSettings>| {
             let base = if resets_judge {
                 api::JudgeSettings::default()
@@ -105,32 +104,40 @@ impl FleetPolicyArgs {
             update(client, &fleet_path(fleet, "/policy/judge"), change).await?;
             fleet_policy = fetch(client, fleet).await?;
         }
-        if let Some(rule) = self.declaration_rule(fleet_policy.declarations) {
-            let path = fleet_path(fleet, "/policy/declarations");
-            update(client, &path, |_: Option<api::DeclarationRule>| Ok(rule)).await?;
-            fleet_policy = fetch(client, fleet).await?;
-        }
         output.print(&fleet_policy, format_policy)
     }
 
-    /// The rule to store, if it changes. A preset alone leaves a group alone that has no such rule yet.
-    fn declaration_rule(
-        &self,
-        stored: Option<api::DeclarationRule>,
-    ) -> Option<api::DeclarationRule> {
-        let of_preset = stored
-            .and(self.preset)
-            .map(|preset| preset == PolicyPreset::Recommended);
-        let required = self.require_declarations.or(of_preset)?;
-        (required != stored.unwrap_or_default().required)
-            .then_some(api::DeclarationRule { required })
+    /// Whether the preset replaces all settings, including the judge's.
+    fn is_reset(&self) -> bool {
+        matches!(
+            self.preset,
+            Some(PolicyPreset::Default | PolicyPreset::None)
+        )
     }
 
     fn apply_to(&self, stored: Option<api::RolloutPolicy>) -> api::RolloutPolicy {
         let mut base = if self.replace {
             api::RolloutPolicy::default()
         } else {
-            stored.unwrap_or_default()
+            return Ok(());
+        };
+        Err(ExitCodeError::with_code(EXIT_USAGE, text))
+    }
+
+    fn apply_to(
+        &self,
+        stored: Option<api::RolloutPolicy>,
+        default_policy: Option<api::RolloutPolicy>,
+    ) -> api::RolloutPolicy {
+        let opt_out = api::RolloutPolicy::opt_out();
+        let mut base = match stored {
+            _ if self.preset == Some(PolicyPreset::None) => return opt_out,
+            Some(stored) if !self.replace && stored != opt_out => stored,
+            // Otherwise a flag such as `--on-failure` would take the canary away.
+            None if self.preset.is_none() && !self.flags.sets_steps() => {
+                default_policy.unwrap_or_default()
+            }
+            _ => api::RolloutPolicy::default(),
         };
         if self.preset == Some(PolicyPreset::Recommended) {
             base = api::RolloutPolicy {
@@ -154,7 +161,34 @@ mod tests {
     fn after(line: &str, stored: Option<api::RolloutPolicy>) -> api::RolloutPolicy {
         parse_args::<FleetPolicyArgs>(line)
             .expect("flags")
-            .apply_to(stored)
+            .apply_to(stored, None)
+    }
+
+    #[test]
+    fn flags_start_from_the_default_policy_unless_they_choose_the_steps() {
+        let default_policy = after("--canary 1 --verify 1m --when-quiet proceed", None);
+        for (line, expected) in [
+            (
+                "--on-failure halt",
+                "--canary 1 --verify 1m --when-quiet proceed --on-failure halt",
+            ),
+            ("--canary 2", "--canary 2"),
+            ("recommended", "recommended"),
+        ] {
+            let arguments: FleetPolicyArgs = parse_args(line).expect("flags");
+            let policy = arguments.apply_to(None, Some(default_policy.clone()));
+            assert_eq!(policy, after(expected, None), "{line}");
+        }
+    }
+
+    #[test]
+    fn the_opt_out_leaves_nothing_in_the_next_policy() {
+        let opt_out = after("none", Some(after("--approval", None)));
+        assert_eq!(opt_out, api::RolloutPolicy::opt_out());
+        assert_eq!(
+            after("--canary 1", Some(opt_out)),
+            after("--canary 1", None)
+        );
     }
 
     #[test]

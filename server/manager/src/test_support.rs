@@ -55,6 +55,9 @@ impl TestGroup {
             level: FEATURE_LEVEL,
             by: "admin".into(),
         });
+        group.apply(Command::opt_out_of_default_policy(
+            FleetName::default_fleet(),
+        ));
         group.apply(Command::RegisterNode(registration(gateway)));
         group
     }

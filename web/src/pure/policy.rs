@@ -3,8 +3,8 @@
 //! The response of `GET .../policy` is read as untyped JSON. A form contains only strings anyway, and this saves four
 //! deserialisers in the binary.
 
-use krakend_api::Freeze;
-use serde_json::Value;
+use krakend_api::{Freeze, RolloutPolicy};
+use serde_json::{Value, json};
 
 use super::format;
 
@@ -53,12 +53,16 @@ pub const FIELDS: [PolicyField; 8] = [
     },
 ];
 
-/// Extracts the form's values: the policy kind (`none`, `recommended` or `own`), and a text for each of [`FIELDS`] that is empty
+/// Extracts the form's values: the policy kind (`default`, `recommended`, `own` or `none`), and a text for each of [`FIELDS`] that is empty
 /// for the default.
 #[must_use]
 pub fn form_values(response: &Value) -> (&'static str, Vec<String>) {
     let policy = &response["policy"];
+    if *policy == json!(RolloutPolicy::opt_out()) {
+        return ("none", vec![String::new(); FIELDS.len()]);
+    }
     let kind = match policy {
+        Value::Null if response["default_policy"].is_object() => "default",
         Value::Null => "none",
         _ if policy["recommended"] == true => "recommended",
         _ => "own",
@@ -84,6 +88,9 @@ pub struct InvalidSecondsError {
 /// # Errors
 /// A number of seconds is not a whole number. The managers validate everything else.
 pub fn request_body(kind: &str, texts: &[String]) -> Result<String, InvalidSecondsError> {
+    if kind == "none" {
+        return Ok(json!(RolloutPolicy::opt_out()).to_string());
+    }
     let mut policy = serde_json::Map::new();
     policy.insert("recommended".to_owned(), (kind == "recommended").into());
     for (field, text) in FIELDS.iter().zip(texts) {
@@ -179,14 +186,12 @@ pub fn freeze_notice(freeze: &Freeze) -> (String, String) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use krakend_api::{
-        FleetPolicy, OnFailure, RolloutPolicy, RolloutPreview, RolloutRules, WhenQuiet,
-    };
+    use krakend_api::{FleetPolicy, OnFailure, RolloutPreview, RolloutRules, WhenQuiet};
 
     fn response(policy: Option<RolloutPolicy>, preview: Option<RolloutPreview>) -> Value {
         let response = FleetPolicy {
             promotion: None,
-            declarations: None,
+            default_policy: Some(RolloutPolicy::default()),
             judge: None,
             enforcement: None,
             checks: Vec::new(),
@@ -216,7 +221,7 @@ mod tests {
             approval: Some(true),
             ..RolloutPolicy::default()
         };
-        for policy in [own, recommended] {
+        for policy in [own, recommended, RolloutPolicy::opt_out()] {
             let (kind, texts) = form_values(&response(Some(policy.clone()), None));
             let sent = request_body(kind, &texts).expect("it is right");
             assert_eq!(
@@ -224,7 +229,7 @@ mod tests {
                 Some(policy)
             );
         }
-        assert_eq!(form_values(&response(None, None)).0, "none");
+        assert_eq!(form_values(&response(None, None)).0, "default");
     }
 
     #[test]

@@ -95,6 +95,8 @@ impl Company {
         for fleet in FLEETS {
             self.administer(&format!("api-keys import customers.json --fleet {fleet}"))
                 .await?;
+            self.administer(&format!("fleets policy none --fleet {fleet}"))
+                .await?;
             self.add_variables(fleet).await?;
             self.publish_platform(fleet, "3s", "Set up the gateway", &["--wait"])
                 .await?;
@@ -171,8 +173,9 @@ impl Company {
         commit.author = "orders-ci";
         commit.message = "Look up gift cards by their code";
         commit.endpoints = &reviewed;
-        self.publish(STAGING, &commit, &["--wait"]).await?;
         let declaration = format!("lost-protection:GET {ADDED_PATH}");
+        self.publish(STAGING, &commit, &["--wait", "--expect", &declaration])
+            .await?;
         self.publish(PRODUCTION, &commit, &["--yes", "--expect", &declaration])
             .await?;
         let message = "Allow slower backends during the sale";

@@ -66,6 +66,7 @@ impl ContainerCluster {
         })
         .await?;
         cluster.group.wait_for_newest_level().await?;
+        cluster.group.opt_out_of_default_policy("edge").await?;
         Ok(cluster)
     }
 

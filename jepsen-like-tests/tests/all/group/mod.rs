@@ -11,6 +11,7 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use jepsen_like_tests::{
+    api::policy_opt_out,
     http::{HttpRequest, HttpResponse},
     managers::{ManagerProcess, PORTS_PER_MANAGER, write_secret},
     options::sibling_bin_dir,
@@ -202,6 +203,21 @@ impl ManagerGroup {
             ))
         })
         .await
+    }
+
+    /// Lets a fleet's versions go to all nodes at once, unless it has a policy of its own.
+    pub async fn opt_out_of_default_policy(&self, fleet: &str) -> Result<()> {
+        // A new group is at level 1 until its first leader raises that.
+        until("the group has formed", TIMEOUT, || async {
+            let level = self.get(0, "/v1/feature-level").await?;
+            Ok(PollResult::ready_if(level["level"] != 1, &level))
+        })
+        .await?;
+        let policy = self.get(0, format!("/v1/fleets/{fleet}/policy")).await?;
+        if policy["default_policy"].is_object() {
+            self.request(0, policy_opt_out(fleet)).await?.ok()?;
+        }
+        Ok(())
     }
 
     /// Waits for an audit record that matches `query`, and returns the newest.

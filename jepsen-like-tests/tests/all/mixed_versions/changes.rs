@@ -46,6 +46,7 @@ async fn a_canary_a_queue_and_a_job_s_last_input_survive_the_upgrade_and_the_rai
     fleet.group.leader().await?;
     assert_contains(&fleet.run("queue", 0).await?, &["rolling out", "queued"]);
     fleet.run("feature-level raise", 0).await?;
+    fleet.group.opt_out_of_default_policy("default").await?;
 
     assert_contains(&fleet.run("queue", 0).await?, &["rolling out", "queued"]);
     fleet.run("rollout approve 2 --wait", 0).await?;

@@ -180,6 +180,7 @@ impl NodePool {
             Ok(PollResult::Ready(token.to_owned()))
         })
         .await?;
+        group.opt_out_of_default_policy("default").await?;
         let home = group.dir.path().join("nodes");
         std::fs::create_dir_all(&home)?;
         let token_file = home.join("join-token");

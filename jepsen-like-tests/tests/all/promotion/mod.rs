@@ -42,6 +42,9 @@ pub async fn start_stages(managers: usize) -> Result<TestFleet> {
         });
     }
     group.put("/v1/installation", &installation).await?;
+    for name in FLEETS {
+        group.opt_out_of_default_policy(name).await?;
+    }
     for (index, name) in FLEETS.into_iter().cycle().take(NODES).enumerate() {
         let created = group
             .post(0, "/v1/join-tokens", &json!({"fleet": name}))

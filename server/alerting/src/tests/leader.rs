@@ -88,6 +88,11 @@ impl TestLeader {
             }
             leader.apply(command);
         }
+        if level >= krakend_domain::SAFE_DEFAULTS_LEVEL {
+            leader.apply(Command::opt_out_of_default_policy(
+                FleetName::default_fleet(),
+            ));
+        }
         leader.start_node(1);
         leader.start_node(2);
         leader.publish(changing(NO_ROUTE));

@@ -203,9 +203,6 @@ impl PublishArgs {
         }
         let report = publish::print_report(client, fleet, &published, "", after, output).await?;
         print_warning(&published, &report, &self.draft.start, confirmed, output);
-        if output == OutputFormat::Table && !published.unchanged && published.rollout.is_none() {
-            offer_policy(client, fleet).await;
-        }
         after.wait(client, fleet, &published, output).await?;
         Ok(change)
     }
@@ -268,19 +265,6 @@ impl PublishArgs {
         Ok(receipt
             .publication
             .map(|publication| ChangeId::Team(publication.id)))
-    }
-}
-
-/// Offers the recommended policy to a fleet without one. The version is published, so an error here
-/// must not fail the command.
-async fn offer_policy(client: &ApiClient, fleet: &str) {
-    let stored = crate::policy::lookup::fetch(client, fleet).await;
-    if stored.is_ok_and(|stored| stored.policy.is_none()) {
-        print_stderr!(
-            "hint: fleet {fleet} has no rollout policy, so all nodes get a version at once and nothing is rolled back. For canaries, run `{} fleets policy recommended{}`",
-            crate::program::name(),
-            crate::hint::fleet_flag(fleet)
-        );
     }
 }
 

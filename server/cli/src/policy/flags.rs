@@ -63,6 +63,14 @@ impl PolicyFlags {
         *self == Self::default()
     }
 
+    /// Whether the flags choose a rollout's steps.
+    pub fn sets_steps(&self) -> bool {
+        self.canary.is_some()
+            || self.batches.is_some()
+            || self.verify.is_some()
+            || self.approval == Some(true)
+    }
+
     /// An approval is stricter than any policy.
     pub fn only_approval(&self) -> Self {
         Self {

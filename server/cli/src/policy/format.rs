@@ -3,20 +3,25 @@
 use krakend_api as api;
 
 use super::{flags::format_as_flags, judge_flags};
-use crate::{
-    hint::fleet_flag,
-    tables::{format_duration, format_freeze, format_labelled, plural},
-};
+use crate::tables::{format_duration, format_freeze, format_labelled, plural};
+
+fn describe_policy(fleet_policy: &api::FleetPolicy) -> String {
+    match (&fleet_policy.policy, &fleet_policy.default_policy) {
+        (Some(own), _) if *own == api::RolloutPolicy::default() => "preparation only".into(),
+        (Some(own), _) if *own != api::RolloutPolicy::opt_out() => format_as_flags(own),
+        (None, Some(default_policy)) => {
+            let mut text = format!("default: {}", format_as_flags(default_policy));
+            if fleet_policy.preview.is_none() {
+                text += "; without recent requests, a version goes to all nodes at once";
+            }
+            text
+        }
+        _ => "none: a version goes to all nodes at once".into(),
+    }
+}
 
 pub fn format_policy(fleet_policy: &api::FleetPolicy) -> String {
-    let policy = match fleet_policy.policy.as_ref().map(format_as_flags) {
-        None => format!(
-            "none: a version goes to all nodes at once; `fleets policy recommended{}` stages it",
-            fleet_flag(&fleet_policy.fleet)
-        ),
-        Some(flags) if flags.is_empty() => "the defaults".into(),
-        Some(flags) => flags,
-    };
+    let policy = describe_policy(fleet_policy);
     let freeze = fleet_policy
         .freeze
         .as_ref()
@@ -37,15 +42,11 @@ pub fn format_policy(fleet_policy: &api::FleetPolicy) -> String {
         .preview
         .as_ref()
         .is_some_and(|it| it.rules.verify_s > 0);
-    if rows.len() > 2 && !has_windows {
+    if rows.len() > 2 && !has_windows && fleet_policy.default_policy.is_none() {
         rows.push((
             "",
             "these count only in rollouts that have a window (--verify)".into(),
         ));
-    }
-    if fleet_policy.declarations.is_some_and(|rule| rule.required) {
-        let rule = "a lost protection, or a lost input in use, needs `--expect`";
-        rows.push(("Losses", rule.into()));
     }
     if let Some(rule) = &fleet_policy.promotion {
         rows.push(("Sources", super::promotion::format_rule(rule)));
@@ -192,7 +193,7 @@ mod tests {
     fn a_policy_is_shown_with_the_freeze_and_what_a_rollout_would_do() {
         let mut fleet_policy = api::FleetPolicy {
             promotion: None,
-            declarations: None,
+            default_policy: None,
             enforcement: None,
             fleet: "edge".into(),
             policy: None,
@@ -201,10 +202,12 @@ mod tests {
             judge: None,
             checks: Vec::new(),
         };
-        assert!(
-            format_policy(&fleet_policy)
-                .contains("all nodes at once; `fleets policy recommended --fleet edge`")
-        );
+        assert!(format_policy(&fleet_policy).contains("none: a version goes to all nodes"));
+        fleet_policy.default_policy = Some(api::RolloutPolicy {
+            verify_s: Some(60),
+            ..api::RolloutPolicy::default()
+        });
+        assert!(format_policy(&fleet_policy).contains("default: --verify 1m; without recent"));
         fleet_policy.policy = Some(api::RolloutPolicy {
             recommended: true,
             verify_s: Some(300),

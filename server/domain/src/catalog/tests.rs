@@ -16,6 +16,7 @@ fn endpoint(path: &str) -> CountedEndpoint {
 
 /// The document lists its endpoints as `PATH=DIGIT`, where the digit stands for the definition.
 fn publish(cluster: &mut TestCluster, author: &str, document: &str) {
+    cluster.apply(Command::opt_out_of_default_policy(fleet()));
     let newest = cluster.state.versions(&fleet()).next();
     let number = newest.map_or(0, |version| version.number) + 1;
     let parent = newest.map(|version| version.digest);

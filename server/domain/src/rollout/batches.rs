@@ -89,15 +89,16 @@ pub(crate) fn policy(
     change: RolloutChange,
     options: &RolloutOptions,
 ) -> RolloutPolicy {
-    let fallback = state
-        .policy(fleet)
-        .cloned()
-        .unwrap_or_else(|| RolloutPolicy {
-            max_unavailable: (change != RolloutChange::Version)
-                .then_some(NodeCountOrPercent::Nodes(1)),
-            ..RolloutPolicy::default()
-        });
     let requested = options.policy.clone();
+    let mut fallback = state.current_policy(fleet).unwrap_or_default();
+    if state.own_policy(fleet).is_none() {
+        if requested.sets_steps() {
+            fallback = RolloutPolicy::default();
+        }
+        if change != RolloutChange::Version {
+            fallback.max_unavailable = Some(NodeCountOrPercent::Nodes(1));
+        }
+    }
     match options.urgent {
         None => requested.or(fallback),
         Some(_) => RolloutPolicy {

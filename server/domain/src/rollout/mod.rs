@@ -5,6 +5,7 @@
 //! A rollback publishes nothing: the failed version remains the newest, and nodes get new orders for the serving version.
 
 mod batches;
+mod default_policy;
 mod enforcement;
 mod evidence;
 mod external_check;

@@ -7,6 +7,7 @@ use crate::{
 };
 
 impl ClusterState {
+    /// The stored policy. [`Self::current_policy`] is the one that applies.
     pub fn policy(&self, fleet: &FleetName) -> Option<&RolloutPolicy> {
         self.policies.get(fleet)
     }

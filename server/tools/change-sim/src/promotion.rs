@@ -97,7 +97,7 @@ impl PromotionModel {
         now: Millis,
     ) {
         if !has_traffic
-            || model.policy == Policy::None
+            || matches!(model.policy, Policy::None | Policy::Default)
             || seen.ordered.is_empty()
             || model.is_released
         {

@@ -4,7 +4,9 @@
 use std::collections::HashMap;
 use std::mem::{Discriminant, discriminant};
 
-use krakend_domain::RolloutAction;
+use krakend_domain::{
+    CanarySelector, NodeCountOrPercent, RolloutAction, RolloutPolicy, SAFE_DEFAULTS_LEVEL,
+};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 
 use crate::content::{Content, Slot};
@@ -45,6 +47,8 @@ pub struct Publication {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Policy {
     None,
+    /// No stored policy. Below the level that has a default, this stores [`Self::Canary`].
+    Default,
     Canary,
     CanaryWithApproval,
 }
@@ -137,6 +141,23 @@ impl Actor {
     }
 }
 
+impl Policy {
+    pub(crate) fn to_stored(self, level: u32) -> Option<RolloutPolicy> {
+        let has_default = level >= SAFE_DEFAULTS_LEVEL;
+        match self {
+            Self::None if has_default => Some(RolloutPolicy::opt_out()),
+            Self::None => None,
+            Self::Default if has_default => None,
+            _ => Some(RolloutPolicy {
+                canary: Some(CanarySelector::Size(NodeCountOrPercent::Nodes(1))),
+                verify_s: Some(60),
+                approval: Some(self == Self::CanaryWithApproval),
+                ..RolloutPolicy::default()
+            }),
+        }
+    }
+}
+
 impl Publication {
     pub fn plain(actor: Actor, slot: Slot, content: Content) -> Self {
         Self {
@@ -193,8 +214,8 @@ impl StepGenerator {
     }
 
     fn policy(&mut self) -> Step {
-        use Policy::{Canary, CanaryWithApproval, None};
-        Step::SetPolicy(self.choose(&[None, Canary, Canary, Canary, CanaryWithApproval]))
+        use Policy::{Canary, CanaryWithApproval, Default, None};
+        Step::SetPolicy(self.choose(&[None, Default, Canary, Canary, CanaryWithApproval]))
     }
 
     fn enforcement(&mut self) -> Step {

@@ -43,6 +43,9 @@ impl<'f> SimulatedCluster<'f> {
         for command in krakend_judge_bench::bootstrap() {
             cluster.apply(command);
         }
+        cluster.apply(Command::opt_out_of_default_policy(
+            FleetName::default_fleet(),
+        ));
         cluster.publish(VersionChange {
             endpoint: None,
             changes_backends: true,

@@ -157,7 +157,6 @@ pub fn VersionsPage(store: AppStore) -> impl IntoView {
                 <div class="list-and-rest">
                     <version_list::VersionListPanel store page />
                     <div class="rest">
-                        {policy::offer(store)}
                         {move || if absent.get() {
                             view! { <div class="cell" data-testid="absent">{placeholder}</div> }.into_any()
                         } else {

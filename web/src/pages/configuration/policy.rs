@@ -20,7 +20,6 @@ struct PolicyForm {
     open: RwSignal<bool>,
     kind: RwSignal<String>,
     texts: RwSignal<Vec<String>>,
-    requires_declarations: RwSignal<bool>,
     /// Describes how a rollout would proceed under the saved policy.
     preview: RwSignal<String>,
     /// Describes how the saved policy is enforced.
@@ -40,7 +39,6 @@ pub fn dialog(store: AppStore) -> (AnyView, AnyView) {
         open: RwSignal::new(false),
         kind: RwSignal::default(),
         texts: RwSignal::default(),
-        requires_declarations: RwSignal::default(),
         preview: RwSignal::default(),
         enforcement: RwSignal::default(),
         reason: RwSignal::default(),
@@ -64,69 +62,11 @@ pub fn dialog(store: AppStore) -> (AnyView, AnyView) {
     )
 }
 
-/// Offers the recommended policy to a fleet that has none, as every new fleet does.
-pub fn offer(store: AppStore) -> impl IntoView {
-    let lacks_policy =
-        Memo::new(move |_| store.with_fleet(|fleet| Some(!fleet.has_policy)) == Some(true));
-    let adopt = move || {
-        let action = save_action(
-            store,
-            Some(json!({ "recommended": true }).to_string()),
-            true,
-        );
-        spawn_local(async move {
-            match action().await {
-                Ok(text) => store.show_toast(text, false),
-                Err(failure) => store.show_toast(failure.message(), true),
-            }
-        });
-    };
-    view! {
-        <Show when=move || lacks_policy.get()>
-            <div class="cell offer">
-                <p class="text">"This fleet has no rollout policy: all nodes get a version at once, and a bad one is not rolled back."</p>
-                <ActionButton store label="Use the recommended policy" needs=Permission::Operate class="small" testid="recommended-policy" run=adopt />
-            </div>
-        </Show>
-    }
-}
-
-/// Stores the policy, or removes it without a body, and then the rule for declarations if the group has one.
-fn save_action(store: AppStore, body: Option<String>, requires_declarations: bool) -> AsyncAction {
-    let path = untrack(|| store.fleet_path("policy"));
-    std::sync::Arc::new(move || {
-        let path = path.clone();
-        let body = body.clone();
-        Box::pin(async move {
-            let method = if body.is_some() {
-                Method::PUT
-            } else {
-                Method::DELETE
-            };
-            api::write(method, &path, body.as_deref(), &[]).await?;
-            let stored: Value = api::get(&path).await?;
-            if stored["declarations"]["required"] == !requires_declarations {
-                let rule = json!({ "required": requires_declarations }).to_string();
-                api::write(
-                    Method::PUT,
-                    &format!("{path}/declarations"),
-                    Some(&rule),
-                    &[],
-                )
-                .await?;
-            }
-            Ok(SAVED_MESSAGE.to_owned())
-        })
-    })
-}
-
 impl PolicyForm {
     fn show(self, response: &Value) {
         let (kind, texts) = policy::form_values(response);
         self.kind.set(kind.to_owned());
         self.texts.set(texts);
-        self.requires_declarations
-            .set(response["declarations"]["required"] == true);
         self.preview.set(match policy::preview(response) {
             Some((bold, rest)) => format!(
                 "As saved: {} {rest}",
@@ -156,13 +96,16 @@ impl PolicyForm {
 
     fn save(self, store: AppStore) {
         let kind = self.kind.get_untracked();
-        let body = match policy::request_body(&kind, &self.texts.get_untracked()) {
-            _ if kind == "none" => None,
-            Ok(body) => Some(body),
+        let (method, body) = match policy::request_body(&kind, &self.texts.get_untracked()) {
+            _ if kind == "default" => (Method::DELETE, None),
+            Ok(body) => (Method::PUT, Some(body)),
             Err(error) => return self.error.set(error.to_string()),
         };
-        let requires_declarations = self.requires_declarations.get_untracked();
-        self.send(store, &save_action(store, body, requires_declarations));
+        let path = untrack(|| store.fleet_path("policy"));
+        self.send(
+            store,
+            &api::write_action(method, path, body, SAVED_MESSAGE.to_owned()),
+        );
     }
 
     fn toggle_freeze(self, store: AppStore, is_frozen: bool) {
@@ -186,15 +129,20 @@ impl PolicyForm {
 
 fn body(store: AppStore, form: PolicyForm) -> AnyView {
     let kinds = [
-        ("none", "None"),
+        ("default", "Default"),
         ("recommended", "Recommended"),
         ("own", "Own values"),
+        ("none", "None"),
     ];
     let choices = kinds.map(|(kind, label)| (kind.to_owned(), label)).to_vec();
     let fields = move || {
         let note = match form.kind.get().as_str() {
+            "default" => {
+                return view! { <p class="note">"One canary is judged for a minute, and a failure rolls back. A fleet without requests switches at once."</p> }
+                    .into_any();
+            }
             "none" => {
-                return view! { <p class="note">"Every version goes to all nodes at once."</p> }
+                return view! { <p class="note">"Every version goes to all nodes at once, and a bad one is not rolled back."</p> }
                     .into_any();
             }
             "recommended" => {
@@ -205,12 +153,7 @@ fn body(store: AppStore, form: PolicyForm) -> AnyView {
         let fields: Vec<_> = (0..FIELDS.len()).map(|index| field(form, index)).collect();
         view! { <p class="note">{note}</p> <div class="pair-of-fields">{fields}</div> }.into_any()
     };
-    let choose = move |kind: String| {
-        if kind != "own" {
-            form.requires_declarations.set(kind == "recommended");
-        }
-        form.kind.set(kind);
-    };
+    let choose = move |kind: String| form.kind.set(kind);
     let enforcement = form.enforcement.get_untracked();
     let needs = if enforcement.is_some() {
         Permission::Administer
@@ -222,10 +165,6 @@ fn body(store: AppStore, form: PolicyForm) -> AnyView {
         {enforcement.map(|(bold, rest)| view! { <p data-testid="policy-enforcement"><strong>{bold}</strong> " " {rest}</p> })}
         <SegmentedControl label="Policy" choices chosen=form.kind choose />
         {fields}
-        <label class="check">
-            <input type="checkbox" data-testid="require-declarations" prop:checked=move || form.requires_declarations.get() on:change=move |event| form.requires_declarations.set(event_target_checked(&event)) />
-            "Refuse a lost protection, or a lost input in use, unless it is declared"
-        </label>
         <p class="field-note" role="alert" data-testid="policy-wrong">{move || form.error.get()}</p>
         <div class="dialog-foot">
             <button type="button" class="button" on:click=move |_| form.open.set(false)>"Cancel"</button>

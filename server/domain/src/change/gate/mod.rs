@@ -282,14 +282,14 @@ impl<'a> Proposal<'a> {
             || self.rules.is_batched
             || !self.rules.has_content
             || self.request.options.wants_stages()
-            || state.policy(fleet).is_some()
+            || state.current_policy(fleet).is_some()
             || matches!(self.binding(), Some(PolicyBinding::Enforced(_)))
             || self.running().is_some()
     }
 }
 
 impl ClusterState {
-    pub(crate) fn has_served(&self, fleet: &FleetName, number: u64) -> bool {
+    pub fn has_served(&self, fleet: &FleetName, number: u64) -> bool {
         let status = self.version_status(fleet, number);
         let is_untried = matches!(status, VersionStatus::Staged | VersionStatus::Refused);
         let rollout = self.rollout_of(fleet, number);

@@ -74,12 +74,15 @@ impl ClusterState {
         if options.urgent.is_some() {
             return Err(PolicyViolation::Urgent);
         }
-        if let Some(policy) = self.policy(fleet)
+        if let Some(policy) = self.own_policy(fleet)
             && options.policy != RolloutPolicy::default()
         {
             let unchanged = RolloutOptions::default();
             let plan = plan_batches(self, fleet, RolloutChange::Version, &unchanged, &[]);
             PolicyViolation::check_options(&options.policy, policy, &plan.rules)?;
+        }
+        if self.has_default_policy(fleet) && self.enforcement(fleet).is_some() {
+            options.policy.check_against_default()?;
         }
         PolicyViolation::check_judge_settings(judge)
     }

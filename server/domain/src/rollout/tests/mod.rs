@@ -5,6 +5,7 @@ mod attribution;
 mod back_to_back;
 mod baselines;
 mod declarations;
+mod default_policy;
 mod enforcement;
 mod evidence;
 mod exemptions;
@@ -78,7 +79,8 @@ fn canary_of_one() -> RolloutPolicy {
 }
 
 impl TestFleet {
-    /// Creates a fleet in three zones whose nodes all serve v1.
+    /// Creates a fleet in three zones whose nodes all serve v1. Without a policy it opts out of the
+    /// default.
     fn new(nodes: usize, policy: Option<RolloutPolicy>) -> Self {
         let mut world = Self {
             state: ClusterState::default(),
@@ -96,6 +98,7 @@ impl TestFleet {
             checks: BTreeMap::new(),
             runs: BTreeMap::new(),
         };
+        let policy = policy.or(Some(RolloutPolicy::opt_out()));
         world.bootstrap();
         (0..nodes).for_each(|number| world.join(number));
         world

@@ -13,6 +13,9 @@ pub(super) fn prune(keep: u32) -> Command {
 /// A cluster whose default fleet has this many versions, each with different content.
 fn with_versions(versions: u8) -> TestCluster {
     let mut group = TestCluster::bootstrapped();
+    group.apply_ok(Command::opt_out_of_default_policy(
+        FleetName::default_fleet(),
+    ));
     group.join(1).expect("a seat");
     for digest in 1..=versions {
         let parent = (digest > 1).then(|| Digest([digest - 1; 32]));

@@ -134,7 +134,8 @@ fn to_api_fleet(state: &ClusterState, fleet: &FleetRecord) -> api::Fleet {
         roll_back_to: None,
         serves_well: false,
         completed_version: Some(state.serving_version(&fleet.name)).filter(|it| *it > 0),
-        has_policy: state.policy(&fleet.name).is_some(),
+        has_policy: state.own_policy(&fleet.name).is_some()
+            || state.has_default_policy(&fleet.name),
         freeze: state.freeze(&fleet.name).map(staged::rollout_view::freeze),
         rollout: (state.current_rollout(&fleet.name))
             .map(|it| staged::rollout_view::summary(state, it)),

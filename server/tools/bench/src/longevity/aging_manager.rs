@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use futures::future::try_join_all;
-use krakend_domain::{BudgetObservation, Command, FEATURE_LEVEL, HOUR_MS, RecordKey, plan_budget};
+use krakend_domain::{
+    BudgetObservation, Command, FEATURE_LEVEL, FleetName, HOUR_MS, RecordKey, plan_budget,
+};
 use krakend_raft::{BackupDirectory, GroupConfig, GroupHandle, ManagerNode};
 use krakend_storage::directory_bytes;
 
@@ -52,6 +54,11 @@ impl AgingManager {
         for command in founding_commands(group_id, FEATURE_LEVEL, 10) {
             manager.propose(command).await?;
         }
+        manager
+            .propose(Command::opt_out_of_default_policy(
+                FleetName::default_fleet(),
+            ))
+            .await?;
         Ok(manager)
     }
 

@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 
 use krakend_domain::{
-    CanarySelector, ChangeId, Command, FEATURE_LEVEL, GatewayKind, MIN_KEEP_VERSIONS, MINUTE_MS,
-    NewEpoch, NewEpochReason, NodeCountOrPercent, PolicyEnforcement, RolloutAction, RolloutPolicy,
-    Team, TeamCommand,
+    ChangeId, Command, FEATURE_LEVEL, GatewayKind, MIN_KEEP_VERSIONS, MINUTE_MS, NewEpoch,
+    NewEpochReason, PolicyEnforcement, RolloutAction, Team, TeamCommand,
 };
 use uuid::Uuid;
 
@@ -16,7 +15,7 @@ use crate::model::{Event, Intent, Model, Promise, Violation, require};
 use crate::observation::{Status, observe, rollout_of};
 use crate::promotion::{PromotionModel, add_production};
 use crate::recording::{LogItem, hash};
-use crate::step::{Actor, Enforcement, Flag, Policy, Publication, Step, Verdict};
+use crate::step::{Actor, Enforcement, Flag, Publication, Step, Verdict};
 use crate::{PlantedFault, requests};
 
 /// More steps of the leader without any time passing are a livelock.
@@ -343,12 +342,7 @@ impl Runner {
         match step {
             Step::SetPolicy(policy) => {
                 self.model.set_policy(policy);
-                let policy = (policy != Policy::None).then(|| RolloutPolicy {
-                    canary: Some(CanarySelector::Size(NodeCountOrPercent::Nodes(1))),
-                    verify_s: Some(60),
-                    approval: Some(policy == Policy::CanaryWithApproval),
-                    ..RolloutPolicy::default()
-                });
+                let policy = policy.to_stored(group.state().meta().feature_level);
                 group.must(Command::SetPolicy {
                     fleet: fleet(),
                     policy,

@@ -270,8 +270,8 @@ pub async fn check(
 /// The body is a KrakenD configuration (version 3 or 4). Specify the parent with `If-None-Match: *` for the first version, and with
 /// `If-Match: "<digest>"` after that. Returns 409 with the newer version and its diff if the parent is stale, 428 if there is no
 /// precondition, and 422 with line and column if the document is invalid. If the newest version already has this content, no
-/// version is created, and the response has the newest version and `unchanged: true`. In a fleet with a rollout policy the version
-/// is rolled out in stages, and may be rejected with 409 `frozen` or `failed-content`. In a fleet with teams, the version keeps
+/// version is created, and the response has the newest version and `unchanged: true`. The version follows the fleet's rollout
+/// policy, and may be rejected with 409 `frozen`, `failed-content` or `undeclared-loss`. In a fleet with teams, the version keeps
 /// their endpoints, and their versions make no parent stale.
 #[utoipa::path(
     post,

@@ -3,13 +3,13 @@
 use axum::{body::Bytes, response::Response};
 use krakend_api as api;
 use krakend_domain::{
-    ClusterState, Command, FleetName, ResourceKey, RolloutChange, RolloutOptions, USAGE_LEVEL,
+    ClusterState, Command, FleetName, ResourceKey, RolloutChange, RolloutOptions, RolloutPolicy,
     plan_batches,
 };
 
 use super::{
-    checks::to_api_check, declarations::stored_rule, enforcement::to_api_enforcement,
-    judge::to_api_settings, options, rollout_view,
+    checks::to_api_check, enforcement::to_api_enforcement, judge::to_api_settings, options,
+    rollout_view,
 };
 use crate::http::{
     body::parse_json,
@@ -23,8 +23,11 @@ use crate::http::{
 fn fleet_policy(state: &ClusterState, fleet: &FleetName) -> api::FleetPolicy {
     let judge = state.fleet_judge(fleet);
     let checks = judge.checks.iter();
-    let policy = state.policy(fleet);
-    let plan = policy.map(|_| {
+    let mut default_policy = None;
+    if state.has_default_policy(fleet) {
+        default_policy = Some(options::to_api_policy(&RolloutPolicy::fleet_default()));
+    }
+    let plan = state.current_policy(fleet).map(|_| {
         plan_batches(
             state,
             fleet,
@@ -35,12 +38,11 @@ fn fleet_policy(state: &ClusterState, fleet: &FleetName) -> api::FleetPolicy {
     });
     api::FleetPolicy {
         fleet: fleet.to_string(),
-        policy: policy.map(options::to_api_policy),
+        policy: state.policy(fleet).map(options::to_api_policy),
+        default_policy,
         judge: Some(to_api_settings(&judge.settings)),
         checks: checks.map(|(name, it)| to_api_check(name, it)).collect(),
         enforcement: state.enforcement(fleet).map(to_api_enforcement),
-        declarations: (state.meta().feature_level >= USAGE_LEVEL)
-            .then(|| stored_rule(state, fleet)),
         promotion: crate::http::handlers::promotion::rule::stored_rule(state, fleet),
         freeze: state.freeze(fleet).map(rollout_view::freeze),
         preview: plan.map(|plan| api::RolloutPreview {
@@ -72,7 +74,8 @@ pub async fn show(FleetPath(fleet): FleetPath, read: ResourceRead) -> Result<Res
 
 /// Replace a fleet's rollout policy
 ///
-/// A rollout in progress keeps its rules. Needs feature level 11.
+/// `{"canary": "0", "batches": "rest", "verify_s": 0}` sends versions to all nodes at once. A rollout in progress keeps its rules.
+/// Needs feature level 11.
 #[utoipa::path(
     put,
     path = "/v1/fleets/{fleet}/policy",
@@ -100,13 +103,13 @@ pub async fn set(
 
 /// Remove a fleet's rollout policy
 ///
-/// Versions are then sent to all nodes at once.
+/// The default policy then applies: one canary for one minute. Below feature level 15, versions go to all nodes at once.
 #[utoipa::path(
     delete,
     path = "/v1/fleets/{fleet}/policy",
     operation_id = "remove_policy",
     params(common::Fleet, common::Update),
-    responses((status = 204, description = "The fleet now has no policy")),
+    responses((status = 204, description = "The fleet has no policy of its own")),
 )]
 pub async fn remove(
     FleetPath(fleet): FleetPath,
