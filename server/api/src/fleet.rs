@@ -24,6 +24,7 @@ pub struct Fleet {
     #[serde(default)]
     pub running_gateways: Vec<GatewayKind>,
     /// The version to go back to: the serving one while the newest is another, else the last that served well and was not rolled back.
+    /// Absent while a rollback serves.
     #[serde(default)]
     pub roll_back_to: Option<u64>,
     /// Whether the newest version is known to serve well, so that there is no need to go back.

@@ -106,8 +106,8 @@ pub enum ConfigCommand {
     Sources(sources::SourcesArgs),
     /// Undo the last change of a team or of the platform, or return the whole fleet to an old version
     Rollback {
-        /// Version number to roll back to [default: the last healthy version; at a terminal, a number is required if the newest
-        /// version is healthy]
+        /// Version number to roll back to [default: the last healthy version; a number is required after a rollback, and at a
+        /// terminal if the newest version is healthy]
         to: Option<u64>,
         /// Fleet to use
         #[arg(long, default_value = "default")]

@@ -47,14 +47,7 @@ pub enum DraftBase {
 pub async fn publish<C: PublishContext>(context: &C, draft: &Draft) -> Submitted<C> {
     submit(context, || async {
         let prepared = prepare(context, draft).await?;
-        let is_required = context.inspect(|state| state.requires_declarations(&draft.fleet));
-        if is_required {
-            let state = Box::pin(context.latest_state()).await?;
-            let (_, undeclared) = Box::pin(prepared.compare(context, state, false)).await?;
-            if let Some(undeclared) = undeclared {
-                return Err(AdmissionError::UndeclaredLosses(undeclared).into());
-            }
-        }
+        Box::pin(prepared.ensure_harmless(context)).await?;
         Ok(prepared.submission)
     })
     .await
@@ -68,7 +61,34 @@ struct PreparedDraft {
 }
 
 impl PreparedDraft {
-    /// Returns the consequences, and those of them for which the fleet's policy refuses the draft.
+    /// Rejects a draft that overwrites a rollback or a fix, or that has undeclared losses.
+    async fn ensure_harmless<C: AdmissionContext>(
+        &self,
+        context: &C,
+    ) -> Result<(), PublishError<C::Error>> {
+        if self.document.is_none() {
+            return Ok(());
+        }
+        let submission = &self.submission;
+        let mut state = context.inspect(ClusterState::clone);
+        // The parent makes a write conditional on the newest version, so most publications need
+        // not pay for a linearizable read.
+        if !submission.follows_serving_version(&state) {
+            state = context.latest_state().await?;
+        }
+        let refusal = match submission.ensure_nothing_overwritten(context, &state) {
+            Err(rejection) => rejection.into(),
+            Ok(()) => match self.compare(context, state.clone(), false).await? {
+                (_, Some(undeclared)) => AdmissionError::UndeclaredLosses(undeclared).into(),
+                (_, None) => return Ok(()),
+            },
+        };
+        // A version that the author has not seen is the likelier cause.
+        submission.ensure_parent(&state)?;
+        Err(refusal)
+    }
+
+    /// Returns the consequences, and those of them that lack their declarations.
     async fn compare<C: AdmissionContext>(
         &self,
         context: &C,
@@ -109,7 +129,13 @@ pub async fn check<C: AdmissionContext>(
     let prepared = prepare(context, draft).await?;
     // A check also works without a quorum.
     let state = context.inspect(ClusterState::clone);
-    let decision = prepared.submission.decide(context, &state);
+    let mut decision = prepared.submission.decide(context, &state);
+    if let Err(refusal) = prepared
+        .submission
+        .ensure_nothing_overwritten(context, &state)
+    {
+        decision = Err(refusal);
+    }
     let (consequences, undeclared) =
         Box::pin(prepared.compare(context, state, shows_client_names)).await?;
     let mut warnings = prepared.submission.warnings;

@@ -96,6 +96,45 @@ impl Submission {
             .at(state.time_at(context.now_ms()))
             .decide()
     }
+
+    /// See [`Proposal::ensure_nothing_overwritten`]. The state machine's own refusals come first.
+    pub fn ensure_nothing_overwritten<C: AdmissionContext>(
+        &self,
+        context: &C,
+        state: &ClusterState,
+    ) -> Result<(), CommandError> {
+        let decision = self.decide(context, state);
+        if !state.has_change_level() || matches!(decision, Err(_) | Ok(Decision::Unchanged(_))) {
+            return Ok(());
+        }
+        let submitter = context.submitter(state, &self.fleet);
+        Proposal::new(state, &self.fleet, &self.request, &submitter, &self.content)
+            .ensure_nothing_overwritten()
+    }
+
+    /// Whether the document's parent is the newest version in this state, and serves.
+    pub fn follows_serving_version(&self, state: &ClusterState) -> bool {
+        let ChangeContent::Document(version) = &self.content else {
+            return false;
+        };
+        let newest = state.newest_version(&self.fleet);
+        newest.map(|newest| newest.digest) == version.publication.parent
+            && newest.map_or(0, |newest| newest.number) == state.serving_version(&self.fleet)
+    }
+
+    pub fn ensure_parent<E>(&self, state: &ClusterState) -> Result<(), PublishError<E>> {
+        let ChangeContent::Document(version) = &self.content else {
+            return Ok(());
+        };
+        let parent = version.publication.parent;
+        let newest = state.newest_version(&self.fleet);
+        let current = newest.map(|newest| (newest.number, newest.digest));
+        if current.map(|(_, digest)| digest) == parent {
+            return Ok(());
+        }
+        let rejection = CommandError::StaleParent { current };
+        Err(PublishError::StaleParent { parent, rejection })
+    }
 }
 
 /// Returns the receipt if the request changes nothing, and need not be recorded either.

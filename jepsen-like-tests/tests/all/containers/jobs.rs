@@ -43,7 +43,10 @@ async fn a_job_that_caught_up_with_a_hotfix_undoes_no_rollback_and_misses_no_rev
 
     cluster.publish_as_admin("two", "--wait", 0).await?;
     cluster.publish("two", JOB, 0).await?;
-    cluster.publish("hotfix", JOB, 0).await?;
+    cluster.publish("hotfix", JOB, 1).await?;
+    cluster
+        .publish("hotfix", &format!("{JOB} --retry"), 0)
+        .await?;
     ensure!(pod.served_name().await? == "hotfix");
     Ok(())
 }

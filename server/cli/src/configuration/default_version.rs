@@ -1,6 +1,6 @@
 //! The versions that commands use by default: the newest, the serving one, and the target of `config rollback`.
 
-use anyhow::{Context, bail};
+use anyhow::bail;
 use krakend_api as api;
 use krakend_log::print_stderr;
 
@@ -24,9 +24,17 @@ pub async fn last_good(
     is_interactive: bool,
 ) -> anyhow::Result<u64> {
     let details = fleet_lookup::find_fleet(client, fleet).await?;
-    let to = details.roll_back_to.with_context(|| {
-        format!("no other version of fleet {fleet} is known to have served well: pick one from `config list --fleet {fleet}`")
-    })?;
+    let Some(to) = details.roll_back_to else {
+        let newest = newest_version(client, fleet).await?;
+        let cause = match newest.filter(|newest| newest.is_rollback) {
+            Some(rollback) => format!(
+                "v{} of fleet {fleet} is a rollback itself, so going further back needs a number",
+                rollback.number
+            ),
+            None => format!("no other version of fleet {fleet} is known to have served well"),
+        };
+        bail!("{cause}: pick one from `config list --fleet {fleet}`");
+    };
     if !is_interactive || !details.serves_well {
         return Ok(to);
     }

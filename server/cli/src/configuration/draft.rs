@@ -38,7 +38,8 @@ pub struct DraftArgs {
     /// Replace only this team's endpoints, through the fleet's queue; the file has nothing but `endpoints`
     #[arg(long)]
     pub team: Option<String>,
-    /// Publish content again although it has failed a canary, or was rejected or rolled back
+    /// Publish content again although it has failed a canary, or was rejected or rolled back, or would replace another
+    /// author's fix
     #[arg(long)]
     retry: bool,
     /// If the fleet enforces a policy, leave out the flags that override it instead of failing

@@ -89,22 +89,17 @@ impl ClusterState {
     }
 
     /// The versions that a rollback without an explicit target may choose, newest first. Their content differs from the serving
-    /// version, was never rolled back, and was refused by fewer than half of the nodes.
+    /// version, was never rolled back, and was refused by fewer than half of the nodes. There are none while a rollback serves.
     pub fn rollback_candidates<'s>(
         &'s self,
         fleet: &'s FleetName,
     ) -> impl Iterator<Item = &'s Arc<VersionRecord>> {
         let serving = self.version(fleet, self.serving_version(fleet));
         let mut excluded: BTreeSet<Digest> = serving.map(|it| it.digest).into_iter().collect();
-        // Going further back would revert whatever others have published since.
-        let has_gone_back =
-            self.has_change_level() && self.is_rollback(fleet, self.serving_version(fleet));
+        // Otherwise a rollback that is sent again would go a second step back.
+        let has_gone_back = self.is_rollback(fleet, self.serving_version(fleet));
         let recent = self.versions(fleet).take_while(move |version| {
-            // A job that is retried must not take its second step at a team's expense.
-            let reverts_teams = has_gone_back
-                && self.version_status(fleet, version.number).is_accepted()
-                && !self.teams_reverted_by(fleet, version.number).is_empty();
-            !reverts_teams
+            !has_gone_back
                 && !self.holds_reverted_part(fleet, version.number, |owner| owner.team().is_some())
         });
         recent.filter(move |version| {

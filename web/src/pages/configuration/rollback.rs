@@ -37,7 +37,7 @@ pub fn RollBackButton(store: AppStore, page: VersionsPageState) -> impl IntoView
         target
             .get()
             .is_none()
-            .then(|| "No earlier version is known to work.".to_owned())
+            .then(|| "Select the version to go back to.".to_owned())
     });
     let run = move || {
         let (Some(to), Some(newest)) = (target.get_untracked(), newest()) else {

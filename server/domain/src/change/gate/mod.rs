@@ -1,5 +1,6 @@
 //! Decides whether a change may happen, and how.
 
+mod overwrites;
 mod policy;
 mod promotion;
 mod repeats;

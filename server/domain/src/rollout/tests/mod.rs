@@ -16,6 +16,7 @@ mod membership;
 mod planning;
 mod properties;
 mod renewals;
+mod repeated_jobs;
 mod serving;
 mod shared_backends;
 mod special_cases;

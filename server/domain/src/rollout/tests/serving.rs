@@ -57,7 +57,7 @@ fn a_rollback_is_never_advised_to_a_version_that_was_aborted_or_rolled_back() {
     world.publish(3, rollback_to(3)).expect("rolled back");
     world.run_healthy(130);
     world.fail_over();
-    assert_eq!(world.advised_rollback(), Some(1));
+    assert_eq!(world.advised_rollback(), None);
 }
 
 #[test]

@@ -100,6 +100,7 @@ fn page(
         api::Fleet {
             roll_back_to: match state.serving_version(&fleet.name) {
                 serving if serving != fleet.newest => Some(serving),
+                serving if state.is_rollback(&fleet.name, serving) => None,
                 _ => advice.target,
             },
             serves_well: advice.serves_well,

@@ -1,6 +1,7 @@
 //! The promises, as invariants over requests, responses and observations. Nothing here reads the
 //! product's state or calls its decisions.
 
+mod overwrites;
 mod requests;
 mod transitions;
 
@@ -30,6 +31,7 @@ pub enum Promise {
     FailedContentIsBarred,
     FailureStaysWithItsOwner,
     RepeatedJobChangesNothing,
+    RollbackHolds,
     CheckPredictsPublish,
     StateSurvivesFailover,
     /// A change alters only its owner's endpoints, and never takes effect in part.
@@ -183,6 +185,8 @@ pub struct Model {
     /// The first submitter of content that has been neither approved nor served since.
     unapproved: BTreeMap<(Slot, Content), Actor>,
     barred: BTreeSet<(Slot, Content)>,
+    /// Whether an operator has ever allowed barred content again.
+    has_lifted_bar: bool,
 }
 
 impl Default for Model {
@@ -200,6 +204,7 @@ impl Default for Model {
             history: Vec::new(),
             unapproved: BTreeMap::new(),
             barred: BTreeSet::new(),
+            has_lifted_bar: false,
         }
     }
 }

@@ -141,6 +141,7 @@ impl Model {
                 Ok(())
             }
             Event::LiftedBar => {
+                self.has_lifted_bar = true;
                 self.barred.retain(|(slot, _)| *slot != Slot::Platform);
                 Ok(())
             }
@@ -243,6 +244,9 @@ impl Model {
                 Promise::FailedContentIsBarred,
                 || format!("{content:?} of {slot:?} has failed its canary"),
             )?;
+        }
+        if receipt.effect != ChangeEffect::Unchanged {
+            self.check_overwrite(publication)?;
         }
         let may_be_repeat = publication.if_changed
             && receipt.effect == ChangeEffect::Unchanged

@@ -25,7 +25,8 @@ pub struct ChangeQuery {
     #[serde(default)]
     #[param(max_length = 500)]
     message: String,
-    /// Publish content again that has failed a canary, or was rejected or rolled back
+    /// Publish content again that has failed a canary, or was rejected or rolled back, or that replaces another
+    /// author's fix
     retry: Option<bool>,
     /// Publish nothing if the caller's last publication had this content, whatever became of it
     if_changed: Option<bool>,
