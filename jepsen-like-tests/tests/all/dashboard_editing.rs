@@ -398,7 +398,8 @@ async fn a_change_of_engine_names_the_limits_that_it_ends(page: &DashboardPage<'
         "(?=.*max_payload)(?=.*qos/ratelimit/service)",
     )
     .await?;
-    publish_as(page, &page.group.token, json!({"version": 3}).to_string()).await?;
+    let renamed = json!({"version": 3, "name": "later", "extra_config": limits});
+    publish_as(page, &page.group.token, renamed.to_string()).await?;
     page.click("confirm").await?;
     page.wait_for_match("dialog[open]", "Nothing was done")
         .await

@@ -1,4 +1,4 @@
-//! A change that takes an input or a protection away: the counts of real nodes, the warnings and the policy's rule.
+//! A change that takes an input or a protection away: the counts of real nodes, the refusals and the declarations.
 
 use anyhow::{Result, ensure};
 use jepsen_like_tests::wait::{PollResult, until};
@@ -22,7 +22,7 @@ fn forwarding(fleet: &TestFleet, names: &[&str]) -> Value {
 async fn wait_for_use(fleet: &TestFleet, target: &'static str, command: &str) -> Result<String> {
     let clients = LoadClients::start(&fleet.pool, &[ClientBehaviour::KeepAlive(target, 50)]);
     let output = until("the name is counted", TIMEOUT, || async {
-        let output = fleet.run(command, 0).await?;
+        let output = fleet.run(command, 1).await?;
         Ok(if output.contains(LOST_PAGE) {
             PollResult::Ready(output)
         } else {
@@ -54,7 +54,6 @@ async fn assert_a_lost_input_needs_its_declaration(gateway: &str) -> Result<()> 
         fleet.pool.restart(index).await?;
     }
     fleet.pool.wait_until_joined(TIMEOUT).await?;
-    fleet.run("fleets policy --require-declarations", 0).await?;
     let flag = "--expect 'lost-input:GET /users/{id}'";
     assert_contains(&fleet.run(&check, 1).await?, &[LOST_PAGE, flag]);
     for flags in ["", "--expect lost-input:/admin"] {
@@ -87,7 +86,7 @@ async fn a_lost_input_needs_its_declaration_on_a_real_krakend() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_team_declares_its_own_lost_protection_and_cannot_lift_the_rule() -> Result<()> {
+async fn a_team_declares_its_own_lost_protection_and_nobody_can_lift_the_rule() -> Result<()> {
     let fleet = TestFleet::start(1).await?;
     fleet.group.wait_for_newest_level().await?;
     let team = TestTeam::add(&fleet, "orders").await?;
@@ -103,11 +102,9 @@ async fn a_team_declares_its_own_lost_protection_and_cannot_lift_the_rule() -> R
     let loss =
         r#"GET /orders/me no longer hides "email": --expect 'lost-protection:GET /orders/me'"#;
     assert_contains(&refused, &[loss]);
-    let lift = format!(
-        "fleets policy --require-declarations=false {}",
-        team.token_flag()
-    );
-    fleet.run(&lift, 1).await?;
+    fleet
+        .run("fleets policy --require-declarations=false", 2)
+        .await?;
     let flags = "--expect lost-protection:/orders/me --wait";
     team.publish(&fleet, &denying("emial"), flags, 0).await?;
     Ok(())
@@ -120,7 +117,7 @@ async fn a_queued_change_is_compared_again_when_it_starts() -> Result<()> {
     let team = TestTeam::add(&fleet, "orders").await?;
     fleet
         .run(
-            "fleets policy --canary 1 --verify 1s --when-quiet proceed --require-declarations",
+            "fleets policy --canary 1 --verify 1s --when-quiet proceed",
             0,
         )
         .await?;

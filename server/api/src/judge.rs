@@ -122,12 +122,12 @@ pub struct Consequence {
     pub kind: String,
     /// Such as `GET /reviews stops forwarding "page", which 62 % of its requests carry`.
     pub description: String,
-    /// The value for `expect` that a policy can require. Absent if it only warns.
+    /// The value for `expect` that a publication needs. Absent if it only warns.
     pub expect: Option<String>,
 }
 
-/// Whether a lost protection, or a lost input in use, needs a declaration.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A lost protection, or a lost input in use, always needs a declaration, so `required` must be true.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct DeclarationRule {

@@ -34,8 +34,8 @@ pub struct FleetPolicyArgs {
     /// With `recommended`, also reset approval, the judge's thresholds and the other settings that no flag names
     #[arg(long, requires = "preset")]
     replace: bool,
-    /// Refuse a lost protection, or a lost input in use, unless it is declared; `recommended` sets this, and =false only warns
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, hide_possible_values = true)]
+    /// Accepted for scripts of release 0.4.0: losses always need a declaration
+    #[arg(long, hide = true, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     require_declarations: Option<bool>,
     #[command(flatten)]
     flags: Box<PolicyFlags>,
@@ -115,9 +115,11 @@ impl FleetPolicyArgs {
         )
     }
 
-    fn apply_to(&self, stored: Option<api::RolloutPolicy>) -> api::RolloutPolicy {
-        let mut base = if self.replace {
-            api::RolloutPolicy::default()
+    fn check_usage(&self) -> anyhow::Result<()> {
+        let text = if self.require_declarations == Some(false) {
+            "losses always need a declaration: pass `--expect` with each publication"
+        } else if self.is_reset() && !(self.flags.is_empty() && self.judge.is_empty()) {
+            "`none` and `default` replace the policy, and flags change it: omit one or the other"
         } else {
             return Ok(());
         };

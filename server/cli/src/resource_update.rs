@@ -23,7 +23,6 @@ pub trait Resource: DeserializeOwned {
     }
 }
 
-impl Resource for api::DeclarationRule {}
 impl Resource for api::Destination {}
 impl Resource for api::Enforcement {}
 impl Resource for api::ExternalCheck {}

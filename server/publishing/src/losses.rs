@@ -1,4 +1,4 @@
-//! Refuses a publication that takes a protection or an input in use away without declaring that, if the fleet's policy says so.
+//! Refuses a publication that takes a protection or an input in use away without declaring that.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub struct UndeclaredLosses(pub Vec<Consequence>);
 
 impl std::fmt::Display for UndeclaredLosses {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("the fleet's policy needs a declaration for each of these; correct the mistakes, and declare the rest by flag or in the directory's file `expect`:")?;
+        f.write_str("each of these losses needs a declaration; correct the mistakes, and declare the rest by flag or in the directory's file `expect`:")?;
         for loss in self.0.iter().take(MAX_LISTED_LOSSES) {
             write!(f, "\n  {}", loss.with_flag())?;
         }
@@ -70,14 +70,15 @@ pub async fn consequences<C: AdmissionContext>(
     Ok(context.run(compare).await??)
 }
 
-/// Whether the submission must declare its losses. An urgent or overriding change skips the policy, and this rule with it.
+/// Whether the submission must declare its losses. An urgent or overriding change need not.
 pub fn must_declare<C: AdmissionContext>(
     context: &C,
     state: &ClusterState,
     submission: &Submission,
 ) -> bool {
     let Submission { fleet, request, .. } = submission;
-    state.requires_declarations(fleet)
+    // Below this level, a change cannot store its declarations.
+    state.has_change_level()
         && request.options.urgent.is_none()
         && context.submitter(state, fleet).override_reason.is_none()
         && !matches!(
@@ -99,10 +100,19 @@ pub fn undeclared(
     served.dedup();
     let age = served.iter().position(|part| *part == request.digests.part);
     let is_way_back = |kind| age.is_some_and(|age| age <= 1 || kind == FindingKind::LostInput);
-    let declared = declarations(&request.judge, consequences);
+    uncovered(&request.judge, consequences, is_way_back)
+}
+
+/// The consequences that need a declaration, and that `options` do not declare.
+pub fn uncovered(
+    options: &JudgeOptions,
+    consequences: &[Consequence],
+    is_exempt: impl Fn(FindingKind) -> bool,
+) -> Option<UndeclaredLosses> {
+    let declared = declarations(options, consequences);
     let undeclared = consequences.iter().filter(|consequence| {
         consequence.declaration.as_ref().is_some_and(|needed| {
-            !is_way_back(needed.kind) && !declared.iter().any(|known| known.covers(needed))
+            !is_exempt(needed.kind) && !declared.iter().any(|known| known.covers(needed))
         })
     });
     let undeclared = Vec::from_iter(undeclared.cloned());
@@ -118,7 +128,7 @@ pub async fn find_undeclared_member<C: AdmissionContext>(
     document: &Bytes,
 ) -> Result<Option<(ChangeId, UndeclaredLosses)>, PublishError<C::Error>> {
     let FleetComposer { state, fleet } = composer;
-    if !state.requires_declarations(fleet) {
+    if !state.has_change_level() {
         return Ok(None);
     }
     let mut lost = consequences(

@@ -12,8 +12,8 @@ impl ClusterState {
         self.policies.get(fleet)
     }
 
-    /// Whether a lost protection, or a lost input in use, needs a declaration.
-    pub fn requires_declarations(&self, fleet: &FleetName) -> bool {
+    /// A setting of release 0.4.0, which only its log entries and records need.
+    pub(crate) fn requires_declarations(&self, fleet: &FleetName) -> bool {
         self.required_declarations.contains_key(fleet)
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Result, anyhow};
 use bytes::Bytes;
 use krakend_domain::{
-    Command, FleetName, GatewayKind, InputReport, MINUTE_MS, NodeId, RolloutChange, RolloutPhase,
+    Command, GatewayKind, InputReport, MINUTE_MS, NodeId, RolloutChange, RolloutPhase,
     RolloutPolicy, SampleStreamId,
 };
 use krakend_judge_bench::{SeededRng, SimulatedCluster};
@@ -73,12 +73,7 @@ impl<'r> EditSimulation<'r> {
             recommended: true,
             ..RolloutPolicy::default()
         };
-        let mut cluster = SimulatedCluster::new(gateway, policy);
-        cluster.apply(Command::RequireDeclarations {
-            fleet: FleetName::default_fleet(),
-            is_required: true,
-            by: "admin".into(),
-        });
+        let cluster = SimulatedCluster::new(gateway, policy);
         Self {
             cluster,
             nodes: Vec::new(),

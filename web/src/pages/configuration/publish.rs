@@ -155,7 +155,7 @@ async fn check_and_confirm(store: AppStore, draft: EditorDraft) {
     let choices = diff.map(|diff| draft_review::declaration_choices(&diff, offers_all));
     let choices = choices.unwrap_or_default();
     let hint = (!choices.is_empty()).then(|| {
-        let rest = "The policy may refuse the others, or roll them back.";
+        let rest = "The others may be refused, or rolled back.";
         (
             "Tick the changes that you intend.".to_owned(),
             rest.to_owned(),

@@ -52,7 +52,7 @@ pub fn to_api_prediction(prediction: &Prediction) -> api::Prediction {
     let (outcome, message) = match &prediction.decision {
         _ if prediction.lacks_declarations => (
             "refused",
-            "would be refused, because the fleet's policy needs these declarations".into(),
+            "would be refused, because these losses are not declared".into(),
         ),
         Ok(Decision::Unchanged(_)) => ("unchanged", "would change nothing".into()),
         Ok(Decision::Withdraw) => (

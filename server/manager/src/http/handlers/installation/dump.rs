@@ -15,10 +15,7 @@ use crate::{
         handlers::{
             promotion,
             sign_in::providers::to_api_provider,
-            staged::{
-                declarations::stored_rule, enforcement::to_api_enforcement, judge,
-                options::to_api_policy,
-            },
+            staged::{enforcement::to_api_enforcement, judge, options::to_api_policy},
             teams::to_api_grant,
         },
         to_api,
@@ -136,7 +133,7 @@ fn fleet_definition(state: &ClusterState, fleet: &FleetName) -> api::FleetDefini
             .teams(fleet)
             .map(|(name, team)| (name.clone(), to_api_grant(team)))
             .collect(),
-        declarations: Some(stored_rule(state, fleet)).filter(|rule| rule.required),
+        declarations: None,
         promotion: promotion::rule::stored_rule(state, fleet),
         variables: Some(state.fleet_variables(fleet).clone()).filter(|values| !values.is_empty()),
         judge: has_settings.then(|| judge::to_api_settings(&config.settings)),

@@ -240,8 +240,8 @@ impl Planner<'_> {
             self.add(ResourceKey::Judge(fleet.clone()), command.map_err(detail))?;
         }
         if let Some(rule) = definition.declarations {
-            let command = declarations::set_command(fleet, rule, by);
-            self.add(ResourceKey::Declarations(fleet.clone()), Ok(command))?;
+            let place = format!("fleets.{fleet}.declarations");
+            declarations::check_rule(rule).map_err(|reason| invalid(&place, reason))?;
         }
         if let Some(values) = &definition.variables {
             let command = promotion::variables::set_command(fleet, values.clone(), by);

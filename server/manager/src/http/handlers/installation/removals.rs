@@ -7,7 +7,7 @@ use krakend_domain::{
 };
 
 use super::plan::{Step, invalid, place};
-use crate::http::{handlers::staged::declarations, path::parse_fleet_name};
+use crate::http::path::parse_fleet_name;
 use crate::http::{
     handlers::{
         objectives, promotion,
@@ -142,10 +142,6 @@ fn removals_in_fleet(
             by: by.into(),
         };
         removals.push((ResourceKey::Judge(fleet.clone()), command));
-    }
-    if current.declarations.is_some() && desired.declarations.is_none() {
-        let command = declarations::set_command(fleet, api::DeclarationRule::default(), by);
-        removals.push((ResourceKey::Declarations(fleet.clone()), command));
     }
     if current.promotion.is_some() && desired.promotion.is_none() {
         let command = promotion::rule::set_command(fleet, None, by);

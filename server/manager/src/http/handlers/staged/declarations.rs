@@ -1,9 +1,14 @@
-//! Handlers for the rule that losses need a declaration.
+//! The routes with which clients of release 0.4.0 require declarations, which every fleet does.
 
-use axum::{body::Bytes, response::Response};
+use axum::{
+    body::Bytes,
+    http::StatusCode,
+    response::{IntoResponse, Response},
+};
 use krakend_api as api;
-use krakend_domain::{ClusterState, Command, FleetName, ResourceKey};
+use krakend_domain::ResourceKey;
 
+use super::options::bad_policy;
 use crate::http::{
     body::parse_json_object,
     openapi::common,
@@ -11,19 +16,13 @@ use crate::http::{
     problem::ApiError,
     resource::{ResourceRead, WriteRequest},
 };
+use crate::publishing::require_fleet;
 
-pub fn stored_rule(state: &ClusterState, fleet: &FleetName) -> api::DeclarationRule {
-    api::DeclarationRule {
-        required: state.requires_declarations(fleet),
+pub fn check_rule(rule: api::DeclarationRule) -> Result<(), &'static str> {
+    if !rule.required {
+        return Err("losses always need a declaration: pass `--expect` with each publication");
     }
-}
-
-pub fn set_command(fleet: &FleetName, rule: api::DeclarationRule, by: &str) -> Command {
-    Command::RequireDeclarations {
-        fleet: fleet.clone(),
-        is_required: rule.required,
-        by: by.into(),
-    }
+    Ok(())
 }
 
 /// Get whether losses need a declaration
@@ -35,23 +34,21 @@ pub fn set_command(fleet: &FleetName, rule: api::DeclarationRule, by: &str) -> C
     responses((status = 200, body = api::DeclarationRule)),
 )]
 pub async fn show(FleetPath(fleet): FleetPath, read: ResourceRead) -> Result<Response, ApiError> {
-    read.show(ResourceKey::Declarations(fleet.clone()), |state| {
-        Some(stored_rule(state, &fleet))
-    })
-    .await
+    let rule = api::DeclarationRule { required: true };
+    read.show(ResourceKey::Declarations(fleet), |_| Some(rule))
+        .await
 }
 
-/// Set whether losses need a declaration
+/// Confirm that losses need a declaration
 ///
-/// If they do, a publication gets 409 `undeclared-loss` unless its `expect` covers the `consequences` of its diff. Going back, and
-/// `now`, need none. Needs feature level 14.
+/// They always do, so nothing is stored, and `false` gets 422.
 #[utoipa::path(
     put,
     path = "/v1/fleets/{fleet}/policy/declarations",
     operation_id = "set_declarations",
     params(common::Fleet, common::Update),
     request_body(content = api::DeclarationRule),
-    responses((status = 204, description = "The rule is stored")),
+    responses((status = 204, description = "The rule holds")),
 )]
 pub async fn set(
     FleetPath(fleet): FleetPath,
@@ -59,9 +56,7 @@ pub async fn set(
     body: Bytes,
 ) -> Result<Response, ApiError> {
     let rule = parse_json_object(&body, "{\"required\": true}")?;
-    let command = set_command(&fleet, rule, &write.caller.name);
-    let written = write
-        .set(ResourceKey::Declarations(fleet), &body, command)
-        .await?;
-    Ok(written.no_content())
+    check_rule(rule).map_err(bad_policy)?;
+    require_fleet(&write.view().await?.state, &fleet)?;
+    Ok(StatusCode::NO_CONTENT.into_response())
 }
