@@ -22,6 +22,7 @@ use super::{
 use crate::{
     certificates::warn_of_invalid_certificates,
     document::{parse_manifest, raw_document},
+    outages::refuse_new_outages,
     required_capabilities,
 };
 
@@ -43,6 +44,9 @@ pub async fn admit<C: AdmissionContext>(
     Box::pin(require_enforcement(context, fleet, body)).await?;
     let (mut report, digest) = validate_document(context, fleet, body).await?;
     require_unedited_preview(context, body).await?;
+    if !allow_warnings {
+        Box::pin(refuse_new_outages(context, fleet, body, &report)).await?;
+    }
     if !allow_warnings && report.warnings().any(|it| it.drops_protection) {
         let state = Box::pin(context.latest_state()).await?;
         let fleet = fleet.clone();

@@ -375,7 +375,7 @@ fn relocate_report(report: ConfigReport, composed: &[u8], own: &[u8]) -> ConfigR
     moved.located_in(own)
 }
 
-fn endpoints_of(document: &[u8]) -> Vec<Value> {
+pub fn endpoints_of(document: &[u8]) -> Vec<Value> {
     let document = document.strip_prefix(b"\xef\xbb\xbf").unwrap_or(document);
     let document: Value = serde_json::from_slice(document).unwrap_or_default();
     let endpoints = member(&document, "endpoints").and_then(Value::as_array);

@@ -24,6 +24,7 @@ mod history;
 mod ignored_features;
 mod legacy;
 mod losses;
+mod outages;
 mod promotion;
 mod publication;
 mod queue;

@@ -57,8 +57,8 @@ pub struct ConfigSourceArgs {
     /// own value
     #[arg(long = "example", value_name = "NAME=VALUE", value_parser = parse_variable)]
     examples: Vec<(String, String)>,
-    /// Accept security settings that have no effect, such as a misspelt token check, and missing includes, settings and values in a
-    /// template
+    /// Accept security settings that have no effect, such as a misspelt token check, settings with which every request fails, and
+    /// missing includes, settings and values in a template
     #[arg(long)]
     pub allow_warnings: bool,
 }

@@ -51,7 +51,9 @@ pub fn read(
         );
     } else if http::Method::from_bytes(method.as_bytes()).is_err() {
         let message = format!("{invalid}, so every request fails; use one such as GET or POST");
-        linter.warn_at_value("bad-method", object.nearest_pointer("method"), message);
+        let pointer = object.nearest_pointer("method");
+        linter.findings.mark_failing_setting(pointer.clone());
+        linter.warn_at_value("bad-method", pointer, message);
     }
     let is_websocket = websocket::is_direct(endpoint);
     let mut backend = BackendConfig {
@@ -124,7 +126,7 @@ fn read_discovery(
         linter.error_if_embedded("no-host", object.nearest_pointer("host"), message);
     } else if sanitized {
         let message = "every request fails: with \"sd\": \"dns\" KrakenD puts http:// in front of the name it looks up, so the lookup fails; put the name in the backend's own \"host\", and add \"disable_host_sanitize\": true";
-        linter.warn("bad-host", object.nearest_pointer("host"), message);
+        linter.warn_of_failure("bad-host", object.nearest_pointer("host"), message.into());
     }
     Some(DnsDiscovery {
         name: name.cloned().unwrap_or_default(),
@@ -204,7 +206,7 @@ fn read_own_hosts(
     }
     if inherited.hosts.is_empty() {
         let message = "every request fails: the backend has no host, and the service has none to inherit; add \"host\": [\"http://address:port\"]";
-        linter.warn("no-host", object.nearest_pointer("host"), message);
+        linter.warn_of_failure("no-host", object.nearest_pointer("host"), message.into());
     }
     inherited.hosts.clone()
 }
@@ -265,7 +267,7 @@ fn read_verbatim_hosts(
         };
         let pointer = format!("{}/{index}", object.pointer_to("host"));
         let message = format!("every request to it fails: the host {raw:?} {reason}");
-        linter.warn("bad-host", pointer, message);
+        linter.warn_of_failure("bad-host", pointer, message);
     }
     hosts
 }

@@ -56,7 +56,9 @@ pub fn check_endpoint(linter: &mut ConfigLinter, endpoint: &ConfigObject<'_>, pa
             let message = format!(
                 "the path has no parameter {key:?}, so every request gets 429; name one of its parameters, without braces"
             );
-            linter.warn_at_value("ignored-key", format!("{pointer}/key"), message);
+            let pointer = format!("{pointer}/key");
+            linter.findings.mark_failing_setting(pointer.clone());
+            linter.warn_at_value("ignored-key", pointer, message);
         }
     }
 }

@@ -120,6 +120,9 @@ pub fn report_all(linter: &mut ConfigLinter, pointer: &str, diagnostics: Diagnos
 
 fn report(linter: &mut ConfigLinter, pointer: String, diagnostic: Diagnostic) {
     let message = diagnostic.message;
+    if diagnostic.fails_requests {
+        linter.findings.mark_failing_setting(pointer.clone());
+    }
     match diagnostic.severity {
         DiagnosticSeverity::Suspicious if diagnostic.drops_protection => {
             linter.warn_dropped_protection("doubtful-option", pointer, &message)

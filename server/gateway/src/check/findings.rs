@@ -48,6 +48,8 @@ pub struct FindingCollector {
     dropped_protections: Vec<PendingFinding>,
     /// The pointers of the options that KrakenD's schema lacks.
     unknown_options: BTreeSet<String>,
+    /// The pointers of the settings with which every request fails.
+    failing_settings: BTreeSet<String>,
 }
 
 impl FindingCollector {
@@ -114,6 +116,10 @@ impl FindingCollector {
         self.unknown_options.insert(pointer);
     }
 
+    pub fn mark_failing_setting(&mut self, pointer: String) {
+        self.failing_settings.insert(pointer);
+    }
+
     pub fn has_errors(&self) -> bool {
         !self.errors.occurrences.is_empty()
     }
@@ -160,6 +166,7 @@ impl FindingCollector {
                 message: pending.message,
                 drops_protection: pending.protection.is_some(),
                 is_unknown_option: self.unknown_options.contains(&pending.location.pointer),
+                fails_requests: self.failing_settings.contains(&pending.location.pointer),
                 subject: pending.protection.unwrap_or_default(),
             }
         };

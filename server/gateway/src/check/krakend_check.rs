@@ -77,6 +77,7 @@ impl ConfigReport {
                     message,
                     drops_protection: false,
                     is_unknown_option: false,
+                    fails_requests: false,
                     subject: String::new(),
                 });
             }
@@ -105,6 +106,7 @@ impl ConfigReport {
             message,
             drops_protection: false,
             is_unknown_option: false,
+            fails_requests: false,
             subject: String::new(),
         });
     }

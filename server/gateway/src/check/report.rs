@@ -46,6 +46,10 @@ pub struct Finding {
     /// used for mere advice.
     #[serde(skip)]
     pub is_unknown_option: bool,
+    /// Whether every request to the endpoint or to the host fails. Gateways serve such a document,
+    /// and the managers refuse to publish it.
+    #[serde(skip)]
+    pub fails_requests: bool,
     /// Identifies a dropped protection across versions of a document, as `unprotected` does. Empty for other findings.
     pub subject: String,
 }
@@ -67,6 +71,7 @@ impl Finding {
             message,
             drops_protection: false,
             is_unknown_option: false,
+            fails_requests: false,
             subject: String::new(),
         }
     }

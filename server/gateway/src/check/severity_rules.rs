@@ -79,6 +79,12 @@ impl ConfigLinter {
         );
     }
 
+    /// Warns of a setting with which every request fails.
+    pub fn warn_of_failure(&mut self, code: &'static str, pointer: String, message: String) {
+        self.findings.mark_failing_setting(pointer.clone());
+        self.warn(code, pointer, message);
+    }
+
     /// Reports a warning that points at the value instead of the key.
     pub fn warn_at_value(
         &mut self,

@@ -36,6 +36,7 @@ pub fn read(document: &[u8]) -> Result<ParsedDocument<'_>, Box<Finding>> {
             message,
             drops_protection: false,
             is_unknown_option: false,
+            fails_requests: false,
             subject: String::new(),
         })
     };

@@ -74,6 +74,7 @@ pub(crate) struct Diagnostic {
     pub pointer: String,
     pub message: String,
     pub drops_protection: bool,
+    pub fails_requests: bool,
 }
 
 impl Diagnostics {
@@ -104,6 +105,13 @@ impl Diagnostics {
     pub fn mark_last_as_unprotected(&mut self) {
         if let Some(diagnostic) = self.entries.last_mut() {
             diagnostic.drops_protection = true;
+        }
+    }
+
+    /// Marks the latest diagnostic as a mistake with which every request fails.
+    pub fn mark_last_as_failing(&mut self) {
+        if let Some(diagnostic) = self.entries.last_mut() {
+            diagnostic.fails_requests = true;
         }
     }
 
@@ -235,6 +243,7 @@ impl Diagnostics {
             pointer,
             message,
             drops_protection: false,
+            fails_requests: false,
         });
     }
 }

@@ -70,6 +70,7 @@ fn parse_options(
             JwsAlgorithm::names()
         );
         diagnostics.ignored("/alg", message);
+        diagnostics.mark_last_as_failing();
     }
     if config.keys_to_sign.is_empty() {
         let message = "nothing is signed; add \"keys_to_sign\" with names of objects in the answer";

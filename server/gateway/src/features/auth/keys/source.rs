@@ -66,12 +66,14 @@ impl KeySourceOptions {
                 "without an https:// address in jwk_url KrakenD answers every request with 401; use one, or add \"disable_jwk_security\": true"
             };
             diagnostics.suspicious("/jwk_url", message);
+            diagnostics.mark_last_as_failing();
         } else if !is_local && self.uri().is_err() {
             let message = format!(
                 "jwk_url {:?} is not a valid URL, so every request would get 401; use a value like https://id.example.com/jwks.json",
                 self.jwk_url
             );
             diagnostics.suspicious("/jwk_url", message);
+            diagnostics.mark_last_as_failing();
         }
         if is_local && self.cache {
             let message = "KrakenD cannot use both jwk_local_path and cache; remove cache";

@@ -125,6 +125,7 @@ fn parse_header_name(name: &str, diagnostics: &mut Diagnostics) -> HeaderName {
         let message =
             format!("{name:?} is not a valid header name, so every request would be refused");
         diagnostics.error("/auth_header_name", message);
+        diagnostics.mark_last_as_failing();
         header::AUTHORIZATION
     })
 }

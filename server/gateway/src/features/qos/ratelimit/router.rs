@@ -209,6 +209,7 @@ fn parse_key_strategy(options: &mut RateLimitOptionReader<'_>) -> Option<ClientK
         "key must name the {identifier} that identifies clients; otherwise every request is refused"
     );
     options.diagnostics.ignored("/key", message);
+    options.diagnostics.mark_last_as_failing();
     // No request has a parameter with an empty name, so this rejects every request.
     Some(ClientKeyStrategy::Param(String::new()))
 }

@@ -62,7 +62,8 @@ pub const MAX_MESSAGE_CHARS: usize = 500;
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct ConfigAdmissionQuery {
-    /// Accept a security setting that has no effect, such as a misspelt token check, even if the fleet does not already serve it
+    /// Accept a security setting that has no effect, such as a misspelt token check, or a setting with which every request fails,
+    /// even if the fleet does not already serve it
     #[serde(default)]
     #[param(default = false)]
     allow_warnings: bool,
