@@ -96,7 +96,9 @@ pub enum FleetsCommand {
         #[arg(long, default_value = "default")]
         fleet: String,
     },
-    /// Switch a fleet to another gateway engine, following its rollout policy, or one node at a time if it has none
+    /// Switch a fleet to another gateway engine, following its rollout policy
+    ///
+    /// A change to KrakenD needs --expect for each protection that KrakenD CE ignores.
     Gateway {
         /// Gateway engine to switch to
         gateway: GatewayKindArg,
@@ -205,8 +207,8 @@ impl FleetsCommand {
     }
 }
 
-/// Warns about the features that KrakenD CE lacks, and prompts a user at a terminal. KrakenD Enterprise has most of them, so a
-/// pipeline is not stopped.
+/// Warns about the features that KrakenD CE lacks, and prompts a user at a terminal. The manager
+/// refuses the protections among them that are not declared.
 async fn confirm_lost_features(client: &ApiClient, fleet: &str) -> anyhow::Result<()> {
     // An older manager lacks this path. The next request reports any other error.
     let found = client

@@ -24,7 +24,7 @@ use krakend_domain::{
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use super::configuration::HistoryPageQuery;
+use super::configuration::{HistoryPageQuery, HttpPublishContext};
 use crate::{
     clock::now_ms,
     http::{
@@ -40,7 +40,7 @@ use crate::{
         to_api,
         write::{self, CommittedWrite},
     },
-    publishing::require_fleet,
+    publishing::{admit_change_to_krakend, require_fleet},
 };
 use judge::JudgeOptionsQuery;
 use options::RolloutOptionsQuery;
@@ -100,7 +100,8 @@ pub async fn show(
 
 /// Restart all gateways of a fleet, or switch them to the other engine
 ///
-/// Follows the fleet's policy, or updates one node at a time if there is none. Needs feature level 11.
+/// Follows the fleet's policy. Without one of its own, it updates one node at a time. A switch to KrakenD gets 409
+/// `undeclared-loss` unless `expect` covers the protections that KrakenD CE ignores. Needs feature level 11.
 #[utoipa::path(
     post,
     path = "/v1/fleets/{fleet}/rollouts",
@@ -123,6 +124,10 @@ pub async fn begin(
     let params: api::RolloutRequest =
         parse_json(&body, "{} or {\"gateway\": \"krakend\" | \"embedded\"}")?;
     let judge_options = judge_options.into_options(&api)?;
+    if params.gateway == Some(api::GatewayKind::Krakend) {
+        let context = HttpPublishContext::new(&api, &caller, &headers);
+        admit_change_to_krakend(&context, &fleet, &rollout_options, &judge_options).await?;
+    }
     let options_fingerprint = options::fingerprint(&rollout_options, &judge_options);
     let fingerprint: [&[u8]; 4] = [
         b"POST rollout",
