@@ -1,11 +1,11 @@
-//! Gives a document the values of its fleet's variables.
+//! Gives a document the values of its fleet's variables, and leaves its other references to the nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use krakend_bundle::{
     BundleManifest, MANIFEST_KEY, ReferenceKind, VariableReference, for_each_fillable,
-    references_in,
+    needs_filling, references_in,
 };
 use krakend_gateway::{ConfigReport, Finding, FindingSeverity};
 use serde_json::{Value, value::RawValue};
@@ -50,18 +50,24 @@ pub fn fill_in(fleet_values: &BTreeMap<String, String>, body: &Bytes) -> FilledD
 }
 
 fn try_fill_in(fleet_values: &BTreeMap<String, String>, body: &[u8]) -> Option<FilledDocument> {
-    if fleet_values.is_empty() || !may_use_variables(body) {
+    if !may_use_variables(body) {
         return None;
     }
     let text = std::str::from_utf8(body).ok()?;
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let document: Value = serde_json::from_str(text).ok()?;
+    let mut document: Value = serde_json::from_str(text).ok()?;
     let stored = document.get(MANIFEST_KEY).map(BundleManifest::from_member);
     let mut manifest = stored.transpose().ok()?.unwrap_or_default();
     let given = manifest.variables.clone().unwrap_or_default();
     let referenced = referenced_names(&document, |_| true);
     let mut warnings = Vec::new();
     let mut is_changed = false;
+    // Nodes fill in only a version whose manifest has variables. A preview's text is not served.
+    if manifest.variables.is_none() && manifest.render.is_none() && has_fillable_text(&mut document)
+    {
+        manifest.variables = Some(BTreeMap::new());
+        is_changed = true;
+    }
     for (name, value) in fleet_values {
         match given.get(name) {
             Some(own) if own == value => continue,
@@ -80,6 +86,14 @@ fn try_fill_in(fleet_values: &BTreeMap<String, String>, body: &[u8]) -> Option<F
         body: with_manifest(text, &manifest)?.into(),
         warnings: ConfigReport::from_findings(warnings),
     })
+}
+
+fn has_fillable_text(document: &mut Value) -> bool {
+    let mut is_found = false;
+    for_each_fillable(document, "", &mut |text, _| {
+        is_found |= needs_filling(text.as_str().unwrap_or_default());
+    });
+    is_found
 }
 
 pub fn replaced_value_warning(name: &str) -> Finding {
@@ -132,11 +146,27 @@ mod tests {
         );
         assert_eq!(warnings, 0);
         for untouched in [
-            r#"{"host": ["${OTHER}", "$${HOST}", "${secret:HOST}"]}"#,
+            r#"{"@comment": "${HOST}", "replacement": "${1}"}"#,
             r#"{"host": ["${HOST}"], "@bundle": {"variables": {"HOST": "eu"}}}"#,
             r#"{"host": ["${HOST}"]"#,
         ] {
             assert_eq!(fill(untouched), (untouched.into(), 0));
+        }
+    }
+
+    #[test]
+    fn a_reference_without_a_value_and_an_escape_are_left_to_the_nodes() {
+        for document in [
+            r#"{"key": "${OTHER}"}"#,
+            r#"{"key": "$${HOST}"}"#,
+            r#"{"key": "${secret:HOST}"}"#,
+        ] {
+            let filled: Value = serde_json::from_str(&fill(document).0).expect("JSON");
+            assert_eq!(
+                filled[MANIFEST_KEY],
+                json!({ "variables": {} }),
+                "{document}"
+            );
         }
     }
 

@@ -8,7 +8,6 @@ use krakend_bundle::{
 use krakend_document::is_same_value;
 use serde_json::Value;
 
-use crate::endpoints::escape_references;
 use crate::unique_keys::UniqueKeys;
 use crate::{Composition, TeamEndpoints, Violation};
 
@@ -38,10 +37,9 @@ pub fn read_submitted(
         violations.push(Violation::new("/@bundle", message));
     }
     let mut list = Value::Array(endpoints);
-    match &manifest.variables {
-        Some(values) => fill_in_variables(&mut list, values, &mut violations),
-        None => escape_references(&mut list),
-    }
+    let no_values = BTreeMap::new();
+    let values = manifest.variables.as_ref().unwrap_or(&no_values);
+    fill_in_variables(&mut list, values, &mut violations);
     if !violations.is_empty() {
         return Err(violations);
     }

@@ -123,7 +123,7 @@ async fn the_first_job_replaces_a_version_that_no_pod_can_serve() -> Result<()> 
     let cluster = ContainerCluster::start(1).await?;
     let pod = cluster.start_pod("pod", &[])?;
     cluster
-        .publish("${MISSING}", "--variables --if-empty --wait", 3)
+        .publish("${MISSING}", "--if-empty --wait", 3)
         .await?;
     cluster.publish("good", "--if-empty --wait", 0).await?;
     pod.wait_until_serving("good").await?;

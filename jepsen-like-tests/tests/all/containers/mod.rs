@@ -99,7 +99,7 @@ async fn a_pod_gets_the_serving_version_without_a_quorum_and_waits_without_manag
     cluster.publish("one", "--wait", 0).await?;
     // No node has this variable, so every node refuses the version.
     let refused = "${MISSING}";
-    cluster.publish(refused, "--variables --wait", 3).await?;
+    cluster.publish(refused, "--wait", 3).await?;
     let output = cluster.run("config export --fleet edge", 0).await?;
     ensure!(
         output.contains("/documents/one") && output.contains("--parent 2"),

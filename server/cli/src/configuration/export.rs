@@ -162,10 +162,7 @@ async fn write_directory(
         .iter()
         .flatten()
         .map(|(name, _)| format!(" --var {name}=…"));
-    Ok(match values.collect::<String>() {
-        none if none.is_empty() && variables.is_some() => " --variables".into(),
-        flags => flags,
-    })
+    Ok(values.collect())
 }
 
 /// Adds a hint to a "forbidden" error: a user who may not read secrets can still see the rest with `config show`.

@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context, bail, ensure};
 use http::Method;
-use krakend_bundle::{BundleManifest, FileRef, MANIFEST_KEY, bundle_relative_path, has_secret};
+use krakend_bundle::{BundleManifest, FileRef, MANIFEST_KEY, bundle_relative_path, needs_filling};
 use krakend_document::ConfigFormat;
 use krakend_log::print_stderr;
 use serde_json::Value;
@@ -47,9 +47,9 @@ pub struct ConfigSourceArgs {
     /// Main file when reading a directory [default: krakend.tmpl, .json, .yml, .yaml or .toml]
     #[arg(long, value_name = "FILE")]
     main: Option<String>,
-    /// Substitute ${NAME} and ${NAME:-default} on each node; implied by --var and by any ${secret:NAME}
-    #[arg(long)]
-    variables: bool,
+    /// Accepted for scripts of release 0.4.0: references are always filled in
+    #[arg(long = "variables", hide = true)]
+    _variables: bool,
     /// Value of a variable that the fleet does not have, for nodes that do not set it; can be repeated
     #[arg(long = "var", value_name = "NAME=VALUE", value_parser = parse_variable)]
     values: Vec<(String, String)>,
@@ -198,10 +198,10 @@ impl ConfigSourceArgs {
                 self.read_directory(client, fleet, &dir, &main).await?
             } else {
                 // An exported document already has its manifest, and is left unchanged.
-                let has_secrets =
-                    has_secret(&text) && BundleManifest::from_document(text.as_bytes()) == Ok(None);
-                if !self.has_references()
-                    && !has_secrets
+                let has_references = needs_filling(&text)
+                    && BundleManifest::from_document(text.as_bytes()) == Ok(None);
+                if self.values.is_empty()
+                    && !has_references
                     && ConfigFormat::from_path(path) == ConfigFormat::Json
                 {
                     return Ok(ConfigWithFiles {
@@ -209,7 +209,7 @@ impl ConfigSourceArgs {
                         ..ConfigWithFiles::default()
                     });
                 }
-                self.plain_draft(path, text, has_secrets)?
+                self.plain_draft(path, text, has_references)?
             }
         };
         let ConfigDraft {
@@ -234,10 +234,6 @@ impl ConfigSourceArgs {
         Ok(source)
     }
 
-    fn has_references(&self) -> bool {
-        self.variables || !self.values.is_empty()
-    }
-
     fn values(&self) -> BTreeMap<String, String> {
         self.values.iter().cloned().collect()
     }
@@ -247,7 +243,7 @@ impl ConfigSourceArgs {
         &self,
         path: &Path,
         text: String,
-        has_secrets: bool,
+        has_references: bool,
     ) -> anyhow::Result<ConfigDraft> {
         let format = ConfigFormat::from_path(path);
         let mut draft = ConfigDraft {
@@ -262,7 +258,8 @@ impl ConfigSourceArgs {
                 path.display()
             ));
         }
-        draft.manifest.variables = (self.has_references() || has_secrets).then(|| self.values());
+        draft.manifest.variables =
+            (has_references || !self.values.is_empty()).then(|| self.values());
         Ok(draft)
     }
 
@@ -279,7 +276,7 @@ impl ConfigSourceArgs {
         let spec_texts = source.contents.values();
         let mut texts = Vec::from_iter(spec_texts.map(|spec| String::from_utf8_lossy(spec)));
         texts.push(text.as_str().into());
-        let has_secrets = texts.iter().any(|text| has_secret(text));
+        let has_references = texts.iter().any(|text| needs_filling(text));
         let fleet_values = FleetValues::fetch(client, fleet).await?;
         // The manager adds the values that the document refers to. It reads no specs, and selects no files.
         let referenced = fleet_values.referenced_in(texts.iter().map(AsRef::as_ref));
@@ -292,7 +289,7 @@ impl ConfigSourceArgs {
             values: &self.values(),
             fleet_values: &fleet_values,
             examples: &self.examples.iter().cloned().collect(),
-            has_references: self.has_references() || has_secrets || !referenced.is_empty(),
+            has_references: has_references || !self.values.is_empty(),
             allows_gaps: self.allow_warnings,
         };
         let rendered = if template::may_be_template(main, &text, dir) {
@@ -302,7 +299,7 @@ impl ConfigSourceArgs {
         };
         let mut selectable = BTreeSet::new();
         let mut draft = match rendered {
-            None => self.plain_draft(&dir.join(main), text, has_secrets)?,
+            None => self.plain_draft(&dir.join(main), text, has_references)?,
             Some(rendered) => {
                 let mut manifest = BundleManifest {
                     variables: rendered.variables,

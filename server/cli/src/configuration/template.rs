@@ -16,7 +16,7 @@ use krakend_bundle::{
     FlexibleConfig, FlexibleConfigError, NodeRendering, PreviewError, TemplatePreview,
     TemplatePreviewer, TemplateRecord,
     files::{FileSource, PublishedDirectory, join, stored_name},
-    has_secret,
+    needs_filling,
 };
 
 use super::files::list_files;
@@ -64,9 +64,6 @@ impl TemplateRenderRequest<'_> {
         let mut of_fleet = self
             .fleet_values
             .referenced_in(sources.values().map(String::as_str));
-        let has_references = self.has_references
-            || !of_fleet.is_empty()
-            || sources.values().any(|it| has_secret(it));
         of_fleet.extend(
             self.fleet_values
                 .select(|name| flexible.reads_variable(name)),
@@ -82,12 +79,17 @@ impl TemplateRenderRequest<'_> {
             values.insert(name, value);
         }
         let environment = |name: &str| std::env::var(name).ok().filter(|it| !it.is_empty());
-        let previewer =
-            TemplatePreviewer::new(&flexible, &files, &values, &environment, has_references)?
-                .with_examples(self.examples);
-        for (path, text) in includes::matching_files(&files, &previewer.possible_includes()) {
+        let new_previewer = |has_references| {
+            TemplatePreviewer::new(&flexible, &files, &values, &environment, has_references)
+                .map(|previewer| previewer.with_examples(self.examples))
+        };
+        let possible_includes = new_previewer(false)?.possible_includes();
+        for (path, text) in includes::matching_files(&files, &possible_includes) {
             sources.extend(stored_name(&path).map(|name| (name, text)));
         }
+        let has_references =
+            self.has_references || sources.values().any(|text| needs_filling(text));
+        let previewer = new_previewer(has_references)?;
         let mut preview = match self.preview(&previewer, &values).await {
             Err(PreviewError::Render(error)) if error.is_unsupported_function() => {
                 let (preview, renderer) =

@@ -44,7 +44,7 @@ pub use preview::{PreviewError, TemplatePreview, TemplatePreviewer};
 pub use references::{
     ReferenceKind, VariableReference, child_pointer, escape_literal, escape_values,
     fill_in_defaults, fill_in_some, for_each_fillable, has_reference, has_secret, is_valid_name,
-    references_in, replace_references, text_with_defaults,
+    needs_filling, references_in, replace_references, text_with_defaults,
 };
 pub use resolve::{NodeEnvironment, ResolvedDocument, VariableValue, resolve};
 pub use resolve_error::{ResolveError, RestoreReferencesError};

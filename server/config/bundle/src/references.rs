@@ -110,7 +110,7 @@ pub(crate) fn parse_segments(mut text: &str) -> Vec<TextSegment<'_>> {
 pub fn escape_values<'v>(document: &mut Value, values: impl IntoIterator<Item = &'v str>) {
     // Match the pieces between quotes and backslashes, because JSON parsing changes a value at those characters.
     let pieces = values.into_iter().flat_map(|it| it.split(['"', '\\']));
-    let pieces = pieces.filter(|it| has_reference(it) || it.contains("$${"));
+    let pieces = pieces.filter(|it| needs_filling(it));
     let mut pieces: Vec<&str> = pieces.collect();
     pieces.sort_unstable_by_key(|it| std::cmp::Reverse(it.len()));
     if !pieces.is_empty() {
@@ -255,6 +255,11 @@ pub fn child_pointer(pointer: &str, key: &str) -> String {
 
 pub fn has_reference(text: &str) -> bool {
     references_in(text).next().is_some()
+}
+
+/// Whether a node changes the text when it fills in references: it has one, or an escape.
+pub fn needs_filling(text: &str) -> bool {
+    text.contains("$${") || has_reference(text)
 }
 
 pub fn has_secret(text: &str) -> bool {

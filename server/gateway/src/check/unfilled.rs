@@ -19,7 +19,7 @@ impl UnfilledPlaceholder<'_> {
     pub fn message(self) -> String {
         match self {
             UnfilledPlaceholder::Variable(name) => format!(
-                "an unsubstituted variable: `{name}`; write its value, or leave it to the nodes: \"${{NAME}}\" (\"${{json:NAME}}\" for a number) and `config publish --variables`"
+                "an unsubstituted variable: `{name}`; write its value, or leave it to the nodes: \"${{NAME}}\" (\"${{json:NAME}}\" for a number), which those of a fleet fill in"
             ),
             UnfilledPlaceholder::Template => {
                 "an unrendered template: set FC_ENABLE=1 for `run` and `check`, or publish its directory (`config publish DIR`)".to_owned()
@@ -83,7 +83,7 @@ pub fn check_placeholders(linter: &mut ConfigLinter, value: &Value, pointer: &mu
         }
         // A host with a variable has a finding of its own.
         Value::String(text) if has_braced_variable(text) && !pointer.contains("/host/") => {
-            let message = "this value holds a ${NAME}, which is served literally; to have the nodes fill it in, publish with --variables";
+            let message = "this value holds a ${NAME}, which is served literally; only the nodes of a fleet fill in references";
             linter.warn_at_value("unfilled-variable", pointer.clone(), message);
         }
         _ => {}

@@ -60,7 +60,6 @@ fn fleet(marker: &str, variables: &Value) -> Value {
     json!({
         "config": GatewayConfig::good(marker).to_json().to_string(),
         "settings": {"variables": variables},
-        "publishArgs": ["--variables"],
         "rollout": {"verify": "20s"},
     })
 }
