@@ -140,7 +140,7 @@ impl FleetComposer {
         }
     }
 
-    fn split(&self, document: &[u8]) -> Result<Composition, CompositionError> {
+    pub(crate) fn split(&self, document: &[u8]) -> Result<Composition, CompositionError> {
         let teams = self.state.teams(&self.fleet);
         Composition::split(document, teams.map(|(name, team)| (name, team.as_ref())))
     }
@@ -167,7 +167,7 @@ impl FleetComposer {
         });
         let warnings = ignored.map(|(name, _)| {
             let message = format!(
-                "the endpoints under the prefixes of team {name} are ignored, and the team's own stay: remove them here, or publish them with `--team {name}`"
+                "the copies under the prefixes of team {name} are outdated, and the team's own endpoints stay: remove them here"
             );
             Finding::new(FindingSeverity::Warning, "team-endpoints", String::new(), message)
         });

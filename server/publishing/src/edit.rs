@@ -109,9 +109,14 @@ async fn admit_composed<C: AdmissionContext>(
     validate_document(context, &edit.fleet, &edit.body).await?;
     let composer = FleetComposer::new(state, &edit.fleet);
     let own = edit.body.clone();
-    let composed = context
-        .run(move || composer.with_teams(&own, composer.serving_version()))
-        .await??;
+    let compose = move || -> Result<_, PublishError<C::Error>> {
+        let edits = composer.edits_of_teams(&own)?;
+        if edits.has_errors() {
+            return Err(PublishError::Invalid(edits));
+        }
+        Ok(composer.with_teams(&own, composer.serving_version())?)
+    };
+    let composed = context.run(compose).await??;
     composition::check_size(context, &composed.document)?;
     let admitted = admit(
         context,

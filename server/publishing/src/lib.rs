@@ -33,6 +33,7 @@ mod revert;
 mod rollback;
 mod source;
 mod submission;
+mod team_copies;
 mod team_draft;
 mod template;
 mod validation;

@@ -2,6 +2,7 @@
 
 mod access;
 mod changes;
+mod copies;
 mod edits;
 mod ignored_features;
 mod jobs;

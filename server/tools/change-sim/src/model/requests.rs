@@ -209,7 +209,12 @@ impl Model {
                     Promise::DeclarationsCanBeApproved,
                     || refusal.text.clone(),
                 )?;
+                let edits_team = slot == Slot::Platform
+                    && self.has_billing_team
+                    && content.billing_endpoint().is_some()
+                    && content.billing_endpoint() != result.get(Slot::Billing);
                 let is_valid = result.team_without_host().is_none()
+                    && !edits_team
                     && result.get(Slot::Platform).is_some()
                     && self.owner_of(slot) == slot;
                 let is_urgent = flag == Flag::Now && actor == Actor::Admin;
