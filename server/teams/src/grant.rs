@@ -6,11 +6,14 @@ use http::Uri;
 use krakend_bundle::{
     ReferenceKind, TestSpec, child_pointer, for_each_file, for_each_fillable, references_in,
 };
-use krakend_document::{NamespaceSpec, endpoint_key, key_of, route, short_namespace};
+use krakend_document::{
+    NamespaceSpec, endpoint_key, is_same_value, key_of, route, short_namespace,
+};
 use krakend_domain::Team;
 use serde_json::Value;
 
-use crate::required::{bypassed_routes, missing_requirements};
+use crate::required::{bypassed_routes, is_exempt, missing_requirements};
+use crate::required_effect::ineffective_requirements;
 use crate::{Composition, TeamEndpoints};
 
 /// Something that a team may not publish.
@@ -36,6 +39,7 @@ pub struct GrantChecker<'a> {
     /// The hosts of a backend that names none.
     default_hosts: Option<&'a Value>,
     platform_endpoints: &'a [Value],
+    serving_endpoints: &'a [Value],
     violations: Vec<Violation>,
 }
 
@@ -46,6 +50,7 @@ impl<'a> GrantChecker<'a> {
             team,
             default_hosts: serving.setting("host"),
             platform_endpoints: serving.platform_endpoints(),
+            serving_endpoints: serving.team(name).map_or(&[], |own| &own.endpoints),
             violations: Vec::new(),
         }
     }
@@ -117,6 +122,22 @@ impl<'a> GrantChecker<'a> {
             self.reject(pointer, message);
         }
         for message in missing_requirements(self.team, endpoint) {
+            self.reject(pointer, message);
+        }
+        self.check_effect(endpoint, pointer);
+    }
+
+    /// An endpoint that serves as it is blocks none of the team's other changes.
+    fn check_effect(&mut self, endpoint: &Value, pointer: &str) {
+        let messages = ineffective_requirements(self.team, endpoint);
+        let mut serving = self.serving_endpoints.iter();
+        if messages.is_empty()
+            || is_exempt(self.team, endpoint)
+            || serving.any(|served| is_same_value(served, endpoint))
+        {
+            return;
+        }
+        for message in messages {
             self.reject(pointer, message);
         }
     }

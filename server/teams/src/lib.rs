@@ -11,6 +11,7 @@ mod endpoints;
 mod free_options;
 mod grant;
 mod required;
+mod required_effect;
 mod submitted;
 #[cfg(test)]
 mod tests;

@@ -33,7 +33,7 @@ pub(crate) fn missing_requirements(team: &Team, endpoint: &Value) -> Vec<String>
     missing
 }
 
-fn is_exempt(team: &Team, endpoint: &Value) -> bool {
+pub(crate) fn is_exempt(team: &Team, endpoint: &Value) -> bool {
     let (path, method) = endpoint_key(endpoint);
     team.exempt.iter().any(|open| open.matches(&method, &path))
 }
