@@ -114,7 +114,7 @@ async fn a_stale_edit_is_rejected_with_a_parent_and_shows_what_it_undoes_without
     let copy = group.dir.path().join("copy.json").display().to_string();
     let exported = cli(&group, &["config", "export", "--file", &copy])?;
     let note = String::from_utf8_lossy(&exported.stderr);
-    ensure!(note.contains("config publish --base 1"), "{note}");
+    ensure!(note.contains("would drop a later change"), "{note}");
     ensure!(std::fs::read(&copy)? == std::fs::read(&first)?);
 
     let theirs = write_document(&group, "theirs.json", &endpoints(&["/a", "/theirs"]))?;
@@ -136,6 +136,9 @@ async fn a_stale_edit_is_rejected_with_a_parent_and_shows_what_it_undoes_without
         output.contains("`--parent 2`") && !output.contains("If-Match"),
         "{output}"
     );
+    std::fs::copy(&mine, &copy)?;
+    let output = cli_error(&group, &["config", "publish", &copy], 1)?;
+    ensure!(output.contains("your edit started from v1"), "{output}");
     let output = cli_stdout(&group, &["config", "publish", &mine])?;
     for part in [
         "it replaces v2",

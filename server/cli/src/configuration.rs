@@ -11,6 +11,7 @@ mod diff_text;
 mod draft;
 mod expectations;
 mod export;
+mod export_base;
 mod files;
 mod lua_modules;
 mod migrate;
@@ -51,6 +52,7 @@ use publish_command::PublishArgs;
 
 pub use default_version::number_or_serving;
 pub use diff_text::{change_heading, consequence_lines, format_counts};
+pub use export_base::{ExportBase, ExportedFile};
 pub use publish::{PostPublishArgs, VersionChanges};
 pub use source::parse_variable;
 pub use wait::may_abort;

@@ -35,6 +35,7 @@ pub struct CheckArgs {
 impl CheckArgs {
     pub async fn run(mut self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         ensure_team_exists(client, &self.draft.fleet, self.draft.team.as_deref()).await?;
+        self.draft.imply_base(client).await?;
         let Draft {
             source, parameters, ..
         } = self.draft.read(client, self.if_changed, output).await?;

@@ -7,6 +7,7 @@ use krakend_api as api;
 use super::{
     commit::CommitArgs,
     expectations,
+    export_base::ExportedFile,
     source::{ConfigSourceArgs, ConfigWithFiles},
 };
 use crate::{
@@ -32,7 +33,7 @@ pub struct DraftArgs {
     #[arg(short, long, default_value = "", hide_default_value = true)]
     pub message: String,
     /// Version that your edit started from; publishing fails only if the edit would drop a later change. With --team, the digest
-    /// that `config export --team` prints
+    /// that `config export --team` prints [default: the version that this file was exported from]
     #[arg(long, value_name = "VERSION")]
     pub base: Option<String>,
     /// Replace only this team's endpoints, through the fleet's queue; the file has nothing but `endpoints`
@@ -66,6 +67,22 @@ pub struct Draft {
 }
 
 impl DraftArgs {
+    pub fn find_export(&self, client: &ApiClient) -> Option<ExportedFile> {
+        ExportedFile::find(client, &self.file, &self.fleet, self.team.as_deref())
+    }
+
+    /// Takes the base of an exported file, unless `--base` names one. With `--commit`, Git has
+    /// merged the later changes.
+    pub async fn imply_base(&mut self, client: &ApiClient) -> anyhow::Result<()> {
+        if self.base.is_none()
+            && self.commit.commit.is_none()
+            && let Some(exported) = self.find_export(client)
+        {
+            self.base = exported.base_argument(client).await?;
+        }
+        Ok(())
+    }
+
     /// Reads the files, and adds their declarations to the rollout flags.
     pub async fn read(
         &mut self,

@@ -13,10 +13,11 @@ use serde_json::Value;
 
 use super::{
     default_version::{newest_version, number_or_serving},
+    export_base::{ExportBase, ExportedFile},
     source::MAIN_FILE_NAMES,
 };
 use crate::{
-    api_path::percent_encode,
+    api_path::{fleet_path, percent_encode},
     client::{ApiClient, ApiRequest},
     output::write_to,
     response_error::ApiResponseError,
@@ -36,7 +37,8 @@ pub async fn run(
     );
     let newest = newest_version(client, fleet).await?;
     let is_default = number.is_none();
-    let number = number_or_serving(client, fleet, number).await?;
+    let serving = number_or_serving(client, fleet, None).await?;
+    let number = number.unwrap_or(serving);
     // A newer version that has failed is the parent, although the edit lacks it. One that may yet serve is not.
     let parent = match newest {
         Some(newest) if is_default && has_failed(&newest) => newest.number,
@@ -57,14 +59,32 @@ pub async fn run(
             write_to(file, &document).map(|()| String::new())?
         }
     };
+    // An older version is exported to go back to it, so only changes after the export count.
+    let base = base_of(client, fleet, number.max(serving)).await?;
+    let exported = ExportedFile::new(client, dir.or(file), fleet, None);
+    let is_remembered = exported.is_some_and(|exported| exported.remember(base));
     // Print the hint to standard error, so that the exported document stays byte for byte as published.
-    print_stderr!(
-        "v{number} of fleet {fleet}; publish your edit with `config publish --base {number}{flags}`, which keeps later changes safe, or with `--parent {parent}`, which allows no later version"
-    );
+    if is_remembered {
+        print_stderr!(
+            "v{number} of fleet {fleet}; `config publish{flags}` refuses an edit of it that would drop a later change"
+        );
+    } else {
+        print_stderr!(
+            "v{number} of fleet {fleet}; publish your edit with `config publish --base {number}{flags}`, which keeps later changes safe, or with `--parent {parent}`, which allows no later version"
+        );
+    }
     Ok(())
 }
 
-fn has_failed(version: &api::VersionSummary) -> bool {
+async fn base_of(client: &ApiClient, fleet: &str, number: u64) -> anyhow::Result<ExportBase> {
+    let query = format!("/versions?limit=1&cursor={}", number.saturating_add(1));
+    let list: api::VersionList = client.get(&fleet_path(fleet, &query)).await?;
+    let version = list.versions.into_iter().next();
+    let api::VersionSummary { number, digest, .. } = version.context("the fleet has no version")?;
+    Ok(ExportBase::Version { number, digest })
+}
+
+pub(super) fn has_failed(version: &api::VersionSummary) -> bool {
     use api::RolloutPhase::{Halted, RolledBack, RollingBack, Superseded};
     version.status == Some(api::VersionStatus::Refused)
         || matches!(

@@ -10,6 +10,7 @@ use super::{
     diff_text,
     draft::{CONFIRM_REMOVALS, Draft, DraftArgs},
     expectations,
+    export_base::{ExportBase, team_base},
     publish::{self, PostPublishArgs, PublishReport},
     released_jobs, removed_endpoints,
 };
@@ -52,6 +53,9 @@ impl PublishArgs {
         let Self { strict, after, .. } = self;
         let fleet = &self.draft.fleet.clone();
         strict.require_support(client, fleet).await?;
+        if self.parent.is_none() {
+            self.draft.imply_base(client).await?;
+        }
         let draft = self
             .draft
             .read(client, condition.if_changed, output)
@@ -188,6 +192,12 @@ impl PublishArgs {
                 _ => return Err(error),
             },
         };
+        if let Some(exported) = self.draft.find_export(client) {
+            exported.remember(ExportBase::Version {
+                number: published.number,
+                digest: published.digest.clone(),
+            });
+        }
         let change = self.change_of(client, &published).await?;
         if let Some(owner) = owner.filter(|_| condition.if_changed && published.unchanged) {
             if output == OutputFormat::Table {
@@ -260,6 +270,13 @@ impl PublishArgs {
         let receipt = team
             .publish(source.document, &self.draft.message, &parameters)
             .await?;
+        // The change is submitted, so a failed read must not fail the command.
+        if let Some(exported) = self.draft.find_export(client)
+            && !receipt.unchanged
+            && let Ok(base) = team_base(client, fleet, team.team).await
+        {
+            exported.remember(ExportBase::Endpoints(base));
+        }
         team.report(&receipt, &changes, owner.as_ref(), self.after)
             .await?;
         Ok(receipt

@@ -12,7 +12,7 @@ use crate::{
     api_path::percent_encode,
     changes::{self, ChangeId, follow::AwaitedChange},
     client::{ApiClient, ApiRequest},
-    configuration::PostPublishArgs,
+    configuration::{ExportBase, ExportedFile, PostPublishArgs},
     hint::fleet_flag,
     output::{OutputFormat, write_to},
     tables,
@@ -127,6 +127,16 @@ impl TeamClient<'_> {
             Some(id) => format!("pending change {id}"),
             None => "the serving endpoints".into(),
         };
+        let exported = ExportedFile::new(self.client, file, self.fleet, Some(self.team));
+        let base = ExportBase::Endpoints(endpoints.base.clone());
+        if exported.is_some_and(|exported| exported.remember(base)) {
+            print_stderr!(
+                "{origin} of team {team}; `config publish --team {team}{}` refuses an edit that would overwrite a newer one",
+                fleet_flag(self.fleet),
+                team = self.team
+            );
+            return Ok(());
+        }
         print_stderr!(
             "{origin} of team {team}; publish your edit with `config publish --team {team} --base {}{}` to avoid overwriting a newer one",
             endpoints.base,
