@@ -181,7 +181,10 @@ async fn a_removal_shows_the_use_of_a_path_with_a_variable_or_a_renamed_paramete
         let document = json!({"version": 3, "host": [fleet.backend.url()], "endpoints": endpoints});
         std::fs::write(&file, document.to_string())
     };
-    let publish = format!("config publish {} --var BASE=api --wait", file.display());
+    let publish = format!(
+        "config publish {} --var BASE=api --expect lost-protection:/* --wait",
+        file.display()
+    );
     write(&["/${BASE}/used", "/${BASE}/idle", "/carts/{id}", "/idle"])?;
     fleet.run(&publish, 0).await?;
     let key = new_key(&fleet.group, "create acme --roles gold")?;

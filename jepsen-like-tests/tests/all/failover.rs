@@ -57,7 +57,9 @@ async fn an_ejected_host_shows_in_the_api_alarms_and_metrics_until_it_is_removed
     document["host"] = json!([fleet.backend.url()]);
     document["endpoints"][1] =
         json!({"endpoint": "/__catchall", "backend": [{"url_pattern": "/"}]});
-    let output = fleet.publish(&document, "--wait --yes", 0).await?;
+    let output = fleet
+        .publish(&document, "--wait --yes --expect lost-protection:/*", 0)
+        .await?;
     ensure!(
         output.contains("GET /admin is removed, so its requests go to /__catchall"),
         "{output}"

@@ -110,7 +110,8 @@ async fn a_workflow_checks_publishes_and_outwaits_its_token_while_a_person_revie
     ensure!(after.contains("ticket-4711"), "{record}");
 
     // A revert in Git waits for its review, and must not stand in the way of a rollback.
-    assert_step("config publish next.json", true, "a second person").await?;
+    assert_step("config publish next.json", false, "would take back").await?;
+    assert_step("config publish next.json --retry", true, "a second person").await?;
     fleet.run("config rollback 2 --wait", 0).await?;
     ensure!(fleet.serving_versions().await? == [5; NODES]);
     Ok(())

@@ -205,7 +205,8 @@ async fn removing_endpoints_needs_confirmation_in_a_terminal() -> Result<()> {
     ensure!(code == Some(0) && newest()?.contains("v2"), "{output}");
 
     cli_stdout(&group, &["config", "rollback", "1"])?;
-    let (code, output) = run_in_terminal(&group, &[&publish[..], &["--yes"]].concat(), "")?;
+    let (code, output) =
+        run_in_terminal(&group, &[&publish[..], &["--yes", "--retry"]].concat(), "")?;
     ensure!(code == Some(0) && !output.contains("[y/N]"), "{output}");
 
     // The newest version has not been seen to serve well, so the rollback needs no confirmation.

@@ -18,6 +18,7 @@ const USERS: ClientBehaviour = ClientBehaviour::KeepAlive("/users/{id}", 20);
 async fn an_intended_change_is_shown_and_goes_through_once_it_is_declared_or_accepted() -> Result<()>
 {
     let fleet = TestFleet::start(1).await?;
+    let open = fleet.open_and_close_admin().await?;
     let _clients = LoadClients::start(
         &fleet.pool,
         &[USERS, ClientBehaviour::KeepAlive("/admin", 20)],
@@ -29,8 +30,6 @@ async fn an_intended_change_is_shown_and_goes_through_once_it_is_declared_or_acc
         )
         .await?;
 
-    let mut open = fleet.document("open");
-    open["endpoints"][1]["extra_config"] = json!({});
     let output = fleet.publish(&open, "--wait", 3).await?;
     let advice = r#"GET /admin loses "auth/validator": --expect 'lost-protection:GET /admin'"#;
     ensure!(
@@ -76,14 +75,14 @@ async fn an_intended_change_is_shown_and_goes_through_once_it_is_declared_or_acc
         let output = fleet.run(&publish, code).await?;
         ensure!(output.contains(expected), "{output}");
     }
-    ensure!(fleet.serving_versions().await? == [4; NODES]);
+    ensure!(fleet.serving_versions().await? == [6; NODES]);
 
     // Content that is still being verified gets a new version only if `--expect` declares a change that its rollout lacks.
     closed["name"] = json!("again");
     for (flags, expected) in [
-        ("--verify 1h", "published v5"),
-        ("--expect slow", "published v6"),
-        ("--expect slow", "unchanged: v6"),
+        ("--verify 1h", "published v7"),
+        ("--expect slow", "published v8"),
+        ("--expect slow", "unchanged: v8"),
     ] {
         let output = fleet.publish(&closed, flags, 0).await?;
         ensure!(output.contains(expected), "{output}");

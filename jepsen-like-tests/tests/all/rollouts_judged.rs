@@ -17,6 +17,7 @@ async fn assert_rolls_back(
     kind: &str,
     expected: &str,
 ) -> Result<()> {
+    let before = fleet.serving_versions().await?;
     let output = fleet
         .publish(document, "--canary 1 --verify 10m --wait", 3)
         .await?;
@@ -26,7 +27,7 @@ async fn assert_rolls_back(
         "{output}\n{rollout}"
     );
     fleet.wait_for_phase("rolled_back").await?;
-    ensure!(fleet.serving_versions().await? == [1; NODES]);
+    ensure!(fleet.serving_versions().await? == before);
     let applied = fleet
         .group
         .wait_for_event_messages(0, "version_applied")
@@ -43,6 +44,7 @@ async fn assert_rolls_back(
 async fn a_wrong_host_a_lost_endpoint_a_lost_validator_and_a_leak_go_back_from_the_canary()
 -> Result<()> {
     let fleet = TestFleet::start(1).await?;
+    let lost_validator = fleet.open_and_close_admin().await?;
     let clients = LoadClients::start(
         &fleet.pool,
         &[USERS, ClientBehaviour::KeepAlive("/admin", 20)],
@@ -54,20 +56,20 @@ async fn a_wrong_host_a_lost_endpoint_a_lost_validator_and_a_leak_go_back_from_t
     assert_rolls_back(&fleet, &wrong_host, "errors", "GET /users/{id}: 100 % fail").await?;
     let alarms = fleet.rollout_alarms().await?;
     ensure!(
-        matches!(&alarms[..], [one] if one.starts_with("rollout-rolled-back fleet default: v2 by admin")),
+        matches!(&alarms[..], [one] if one.starts_with("rollout-rolled-back fleet default: v4 by admin")),
         "{alarms:?}"
     );
     let retry = fleet.publish(&wrong_host, "", 1).await?;
     ensure!(
-        retry.contains("failed as v2") && retry.contains("rollout retry 1"),
+        retry.contains("failed as v4") && retry.contains("rollout retry 1"),
         "{retry}"
     );
     let file = fleet.group.dir.path().join("krakend.json");
     let check = format!("config check {}", file.display());
     let warned = fleet.run(&check, 0).await?;
-    ensure!(warned.contains("failed as v2"), "{warned}");
+    ensure!(warned.contains("failed as v4"), "{warned}");
     // Clients that do not know about staged rollouts see the version as refused.
-    let progress = fleet.get("/v1/fleets/default/rollout?version=2").await?;
+    let progress = fleet.get("/v1/fleets/default/rollout?version=4").await?;
     ensure!(
         progress["state"] == "refused" && progress["progress"]["applied"] == 0,
         "{progress}"
@@ -83,8 +85,6 @@ async fn a_wrong_host_a_lost_endpoint_a_lost_validator_and_a_leak_go_back_from_t
     )
     .await?;
 
-    let mut lost_validator = fleet.document("lost validator");
-    lost_validator["endpoints"][1]["extra_config"] = json!({});
     assert_rolls_back(
         &fleet,
         &lost_validator,
@@ -113,7 +113,7 @@ async fn a_wrong_host_a_lost_endpoint_a_lost_validator_and_a_leak_go_back_from_t
     let failures = incidents.filter(|it| it["kind"] == "rollout-rolled-back");
     ensure!(failures.count() == 4, "{list}");
     ensure!(
-        fleet.serving_versions().await? == [6; NODES] && fleet.rollout_alarms().await?.is_empty()
+        fleet.serving_versions().await? == [8; NODES] && fleet.rollout_alarms().await?.is_empty()
     );
     drop(clients);
     Ok(())

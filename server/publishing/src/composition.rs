@@ -167,7 +167,7 @@ impl FleetComposer {
         });
         let warnings = ignored.map(|(name, _)| {
             let message = format!(
-                "the copies under the prefixes of team {name} are outdated, and the team's own endpoints stay: remove them here"
+                "the endpoints under the prefixes of team {name} are ignored, and the team's own stay: remove them here, or publish them with `--team {name}`"
             );
             Finding::new(FindingSeverity::Warning, "team-endpoints", String::new(), message)
         });

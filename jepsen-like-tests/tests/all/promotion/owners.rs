@@ -29,15 +29,21 @@ async fn the_platform_s_source_has_no_endpoint_that_it_has_not_served_in_the_ori
             .await
     };
 
-    // The target ignores an endpoint that has served in the origin.
-    let grant = json!({"prefixes": ["/shop"], "hosts": [stages.backend.url()]});
-    stages.group.put("/v1/fleets/eu/teams/shop", &grant).await?;
+    // The target ignores its copy of an endpoint that has served in the origin.
     publish(&["/users/{id}", "/shop"], "staging", 0).await?;
     publish(&["/users/{id}", "/shop"], "eu", 0).await?;
+    let grant = json!({"prefixes": ["/shop"], "hosts": [stages.backend.url()]});
+    stages.group.put("/v1/fleets/eu/teams/shop", &grant).await?;
+    publish(&["/users/{id}", "/shop", "/about"], "staging", 0).await?;
+    publish(&["/users/{id}", "/shop", "/about"], "eu", 0).await?;
 
-    // The origin ignores an endpoint that would serve in the target.
+    // The origin ignores its copy of an endpoint that would serve in the target.
     stages
         .run("teams remove orders --yes --fleet eu", 0)
+        .await?;
+    let own = json!({"endpoints": [endpoint("/orders/own", "/users/1")]});
+    stages
+        .publish(&own, "--team orders --fleet staging --wait", 0)
         .await?;
     publish(&["/users/{id}", "/orders/own"], "staging", 0).await?;
     assert_contains(

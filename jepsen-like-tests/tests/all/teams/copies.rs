@@ -17,7 +17,7 @@ async fn the_platform_s_stale_copy_is_accepted_and_its_edit_is_refused() -> Resu
 
     platform["name"] = "with a stale copy".into();
     let accepted = fleet.publish(&platform, "--wait", 0).await?;
-    assert_contains(&accepted, &["team orders are outdated"]);
+    assert_contains(&accepted, &["team orders are ignored"]);
 
     let mut edited = platform.clone();
     edited["endpoints"][2]["extra_config"] = json!({"qos/ratelimit/router": {"max_rate": 5}});

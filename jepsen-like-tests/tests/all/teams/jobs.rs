@@ -75,7 +75,7 @@ async fn an_older_commit_is_refused_and_old_content_excuses_no_lost_protection()
     let mut open = fleet.document("open");
     open["endpoints"][1] = endpoint("/admin", "/users/1");
     let older = push(&repository, &open)?;
-    run_job(&fleet, &older, &[], 0).await?;
+    run_job(&fleet, &older, &["--expect", "lost-protection:/admin"], 0).await?;
     let mut protected = fleet.document("protected");
     protected["endpoints"][2] = endpoint("/status", "/users/1");
     let newer = push(&repository, &protected)?;

@@ -30,7 +30,9 @@ async fn twenty_pipelines_publish_while_the_leader_is_killed() -> Result<()> {
         .iter()
         .map(|path| endpoint(path, "/users/1"))
         .collect();
-    fleet.publish(&document, "--wait", 0).await?;
+    fleet
+        .publish(&document, "--expect lost-protection:/* --wait", 0)
+        .await?;
     let mut teams = Vec::new();
     for name in &names {
         teams.push(TestTeam::add(&fleet, name).await?);

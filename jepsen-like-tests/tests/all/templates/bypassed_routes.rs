@@ -23,7 +23,13 @@ async fn a_publication_names_the_protection_and_a_rendering_stops_the_rollout() 
     let lost = r#""auth/validator" of endpoint GET /shop/{id} (in place of GET /{tenant}/users)"#;
 
     fleet.publish(&closed, "--yes --wait", 0).await?;
-    let output = fleet.publish(&exposed, "--output json", 0).await?;
+    let output = fleet
+        .publish(
+            &exposed,
+            "--expect lost-protection:/shop/{id} --output json",
+            0,
+        )
+        .await?;
     ensure!(serde_json::from_str::<Value>(&output)?["lost_protections"] == json!([lost]));
     fleet.run("config rollback 2", 0).await?;
     let output = fleet.run("config rollback 3", 0).await?;
@@ -39,7 +45,11 @@ async fn a_publication_names_the_protection_and_a_rendering_stops_the_rollout() 
     for template in [with_condition, with_reference] {
         repository.write("krakend.tmpl", &template)?;
         let output = repository
-            .config("publish --wait --canary 1 --var STAGE=prod", &[], 3)
+            .config(
+                "publish --wait --canary 1 --var STAGE=prod --expect lost-protection:/*",
+                &[],
+                3,
+            )
             .await?;
         ensure!(output.contains("some requests escape"), "{output}");
     }

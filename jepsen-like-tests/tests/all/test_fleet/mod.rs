@@ -104,6 +104,17 @@ impl TestFleet {
         self.run(line.trim_end(), code).await
     }
 
+    /// Publishes v2 without the token check of `/admin`, and v3 with it. Returns v2's document, which
+    /// then needs no declaration, so that only the judge can stop it.
+    pub async fn open_and_close_admin(&self) -> Result<Value> {
+        let mut open = self.document("open");
+        open["endpoints"][1]["extra_config"] = json!({});
+        self.publish(&open, "--expect lost-protection:/admin --wait", 0)
+            .await?;
+        self.publish(&self.document("first"), "--wait", 0).await?;
+        Ok(open)
+    }
+
     pub async fn get(&self, path: &str) -> Result<Value> {
         self.group.get(self.queried_manager, path).await
     }
