@@ -3,6 +3,7 @@
 use crate::data::api::{self, RequestError};
 use crate::data::store::{AppStore, AsyncAction};
 use crate::pure::policy::{self, FIELDS};
+use crate::pure::precondition::ShownResource;
 use crate::ui::button::ActionButton;
 use crate::ui::control::SegmentedControl;
 use crate::ui::dialog::ModalDialog;
@@ -11,6 +12,7 @@ use krakend_api::Permission;
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 use serde_json::{Value, json};
+use std::sync::Arc;
 
 const SAVED_MESSAGE: &str = "The policy is saved. The next rollout follows it.";
 
@@ -20,6 +22,8 @@ struct PolicyForm {
     open: RwSignal<bool>,
     kind: RwSignal<String>,
     texts: RwSignal<Vec<String>>,
+    /// The policy that the dialog was opened with.
+    stored: RwSignal<Value>,
     /// Describes how a rollout would proceed under the saved policy.
     preview: RwSignal<String>,
     /// Describes how the saved policy is enforced.
@@ -39,6 +43,7 @@ pub fn dialog(store: AppStore) -> (AnyView, AnyView) {
         open: RwSignal::new(false),
         kind: RwSignal::default(),
         texts: RwSignal::default(),
+        stored: RwSignal::default(),
         preview: RwSignal::default(),
         enforcement: RwSignal::default(),
         reason: RwSignal::default(),
@@ -67,6 +72,7 @@ impl PolicyForm {
         let (kind, texts) = policy::form_values(response);
         self.kind.set(kind.to_owned());
         self.texts.set(texts);
+        self.stored.set(response["policy"].clone());
         self.preview.set(match policy::preview(response) {
             Some((bold, rest)) => format!(
                 "As saved: {} {rest}",
@@ -102,10 +108,20 @@ impl PolicyForm {
             Err(error) => return self.error.set(error.to_string()),
         };
         let path = untrack(|| store.fleet_path("policy"));
-        self.send(
-            store,
-            &api::write_action(method, path, body, SAVED_MESSAGE.to_owned()),
-        );
+        let action: AsyncAction = Arc::new(move || {
+            let method = method.clone();
+            let path = path.clone();
+            let body = body.clone();
+            let shown = ShownResource {
+                pointer: "/policy",
+                value: self.stored.get_untracked(),
+            };
+            Box::pin(async move {
+                api::replace(method, &path, body.as_deref(), &[], &shown).await?;
+                Ok(SAVED_MESSAGE.to_owned())
+            })
+        });
+        self.send(store, &action);
     }
 
     fn toggle_freeze(self, store: AppStore, is_frozen: bool) {
