@@ -296,7 +296,6 @@ pub async fn create(
     }
     let id = Uuid::new_v4();
     let ring = api.trust.ring();
-    let level = api.group.inspect(|state| state.meta().feature_level);
     let text = ring.in_use().token_text(id, level);
     let mut record = TokenRecord {
         id,
