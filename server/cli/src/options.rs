@@ -28,7 +28,7 @@ pub struct ClientOptions {
         value_name = "FILE"
     )]
     pub token_file: Option<PathBuf>,
-    /// CA certificates to verify the managers' HTTPS certificates, besides the CA that a token identifies [default: the system's trusted certificates]
+    /// CA certificates that verify the managers, besides a token's CA [default: the system's]
     #[arg(long, global = true, env = "KRAKEND_CM_CA_FILE", value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
     /// Use plain HTTP for an http:// server on another machine, which exposes the token to the network [default: HTTPS is used]

@@ -185,6 +185,7 @@ fn gossip_storage_and_gateway_know_nothing_of_the_cluster() {
             "krakend-log",
             "krakend-redact",
             "krakend-routing",
+            "krakend-system",
             "krakend-template",
             "krakend-usage",
         ];

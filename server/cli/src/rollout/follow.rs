@@ -269,9 +269,11 @@ mod tests {
     #[tokio::test]
     async fn an_election_is_waited_out_and_a_revoked_token_is_not() {
         let complete = serde_json::to_string(&test_support::staged(Phase::Complete)).expect("JSON");
+        let not_found = r#"{"type": "not-found", "title": "", "status": 404, "detail": ""}"#;
         let (client, _requests) = test_support::mock_manager(vec![
             ("503 Service Unavailable", String::new()),
             ("200 OK", complete),
+            ("404 Not Found", not_found.into()),
             ("401 Unauthorized", "revoked".into()),
         ])
         .await;

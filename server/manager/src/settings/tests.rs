@@ -91,13 +91,13 @@ fn addresses_are_normalized_in_every_source() {
 
 #[test]
 fn all_errors_are_reported_at_once() {
-    let file = "nam: x\nlog_level: loud\nbackup_every: 1h\nlisten_http: localhost\ngrace_s: soon";
+    let file = "nam: x\nlog_level: loud\nbackup_keep: many\nlisten_http: localhost\ngrace_s: soon";
     let error = load(PartialSettings::default(), &[], file).expect_err("refused");
     let text = error.to_string();
     for key in [
         "`nam`",
         "log_level",
-        "backup_every",
+        "backup_keep",
         "listen_http",
         "grace_s",
     ] {

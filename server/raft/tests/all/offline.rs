@@ -166,8 +166,16 @@ async fn a_restored_group_has_every_record_of_the_one_that_was_backed_up() {
     let handle = new.start().await;
     handle.form(&[new.address.clone()], 1).await.unwrap();
     let after = records(&handle.linearizable(test_deadline()).await.unwrap().state);
-    // Only the records about the group's identity, managers and secret may change.
-    let group_kinds = ["changes", "lineage", "manager", "meta", "secret"];
+    // Only the records about the group's identity, managers and secret may change, and the counters
+    // skip the numbers that the former group may have used.
+    let group_kinds = [
+        "changes",
+        "counters of changes",
+        "lineage",
+        "manager",
+        "meta",
+        "secret",
+    ];
     assert_eq!(
         differing_kinds(&before, &after),
         BTreeSet::from(group_kinds)

@@ -150,6 +150,9 @@ fn a_refused_version_serves_after_all_once_a_node_applies_it() {
 fn below_the_level_a_refused_version_stays_the_order_until_the_level_is_raised() {
     let mut world = TestFleet::new(2, None);
     world.state.policies.clear();
+    world
+        .stored
+        .remove(&crate::RecordKey::Policy(fleet()).to_bytes());
     world.state.meta.feature_level = 11;
     world
         .publish(2, RolloutOptions::default())

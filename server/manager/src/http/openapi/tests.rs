@@ -60,6 +60,7 @@ const UNAUDITED_OPERATIONS: &[&str] = &[
     "remove_enforcement",
     "remove_external_check",
     "remove_policy",
+    "set_declarations",
     "unfreeze_fleet",
 ];
 
