@@ -24,6 +24,8 @@ pub fn depends_on_node_values(
         return false;
     }
     let is_unresolved = |value: &Value| value.as_str().is_some_and(is_filled_in);
+    // A backend lacks a host as long as the service's is unresolved, and thus invalid.
+    let pointer = if code == "no-host" { "/host" } else { pointer };
     let is_own_value = match root.pointer(pointer) {
         Some(Value::Array(items)) => items.iter().any(is_unresolved),
         value => value.is_some_and(is_unresolved),
@@ -66,6 +68,7 @@ mod tests {
         }});
         for (pointer, code, expected) in [
             ("/host", "bad-host", true),
+            ("/endpoints/0/backend/0", "no-host", true),
             ("/timeout", "bad-duration", false),
             ("/extra_config/auth~1validator", "bad-option", true),
             ("/extra_config/auth~1validator/alg", "bad-option", true),
