@@ -67,7 +67,7 @@ impl NodeProcess {
         );
         write!(
             text,
-            "name: {name}\ndata_dir: {}\njoin_token_file: {}\nlisten: {public}\ngossip_listen: {gossip}\napi_listen: {api}\ngateway: {}\nsample_period_s: {SAMPLE_PERIOD_S}\nshutdown_delay_s: 0\n",
+            "name: {name}\ndata_dir: {}\njoin_token_file: {}\nlisten: {public}\ngossip_listen: {gossip}\napi_listen: {api}\ngateway: {}\nsample_period_s: {SAMPLE_PERIOD_S}\n",
             dir.join("data").display(),
             join_token.display(),
             options.gateway.name(),
@@ -104,10 +104,12 @@ impl NodeProcess {
                 .to_str()
                 .context("the directory's name is no UTF-8")?,
         ];
-        let mut process = ChildProcess::start(
+        let mut process = ChildProcess::start_with_env(
             &self.target.name,
             &self.program,
             &arguments,
+            // Not in the file, where the nodes of release 0.1 would reject the key.
+            &[("KRAKEND_NODE_SHUTDOWN_DELAY_S", "0")],
             &self.log_path(),
         )?;
         if let Some(previous) = self.process.take() {

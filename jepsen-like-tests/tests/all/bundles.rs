@@ -97,7 +97,7 @@ async fn files_variables_secrets_and_specs_reach_both_gateways_and_no_secret_rea
     write(&dir, "lua/mark.lua", &script("one"))?;
     write(&dir, "specs/echo.json", &spec(201))?;
     let publish = format!(
-        "config publish {} --var BACKEND={} --yes --wait",
+        "config publish {} --var BACKEND={} --yes --wait --expect lost-protection:/*",
         dir.display(),
         fleet.backend.url()
     );
@@ -352,7 +352,10 @@ async fn a_missing_script_or_query_is_refused_by_both_gateways() -> Result<()> {
     let lua = json!({"modifier/lua-backend": {"sources": ["a.lua"], "allow_open_libs": true}});
     let publish = |path: &str| {
         let path = home.path().join("gateway").join(path);
-        format!("config publish {} --yes --wait", path.display())
+        format!(
+            "config publish {} --yes --wait --expect lost-protection:/a",
+            path.display()
+        )
     };
     for (extra_config, file) in [(graphql, "a.graphql"), (lua, "a.lua")] {
         let backend = json!({"url_pattern": "/", "extra_config": extra_config});

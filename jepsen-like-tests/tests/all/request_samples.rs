@@ -79,7 +79,7 @@ async fn publish_failing_endpoints(fleet: &TestFleet, closing: &str) -> Result<(
     fleet
         .publish(
             &json!({"version": 3, "endpoints": endpoints, "extra_config": logging}),
-            "--wait",
+            "--expect lost-protection:/* --wait",
             0,
         )
         .await

@@ -239,9 +239,11 @@ async fn a_check_sends_its_headers_and_only_their_names_are_shown() -> Result<()
     let policy = fleet.run(&without_headers, 0).await?;
     ensure!(policy.contains("with x-api-key, x-scope-orgid"), "{policy}");
 
-    let dump = fleet.run("dump", 0).await?;
+    let secrets = fleet.group.dir.path().join("secrets");
+    let dump_line = format!("dump --secrets-dir {}", secrets.display());
+    let dump = fleet.run(&dump_line, 0).await?;
     let installation = fleet.group.dir.path().join("installation.yml");
-    std::fs::write(&installation, dump.replace("x-api-key", "X-Api-Key"))?;
+    std::fs::write(&installation, dump.replace("x-api-key:", "X-Api-Key:"))?;
     fleet
         .run(&format!("apply {}", installation.display()), 0)
         .await?;

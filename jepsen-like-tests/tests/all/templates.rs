@@ -95,7 +95,11 @@ async fn each_node_renders_with_its_own_environment_and_keeps_the_previews_prote
     repository.write_main("", name)?;
     let publisher = [("STAGE", "prod"), ("PARTNER_KEY", "of-the-publisher")];
     let output = repository
-        .config("publish --yes --wait", &publisher, 0)
+        .config(
+            "publish --yes --wait --expect lost-protection:/a",
+            &publisher,
+            0,
+        )
         .await?;
     ensure!(output.contains("each node renders"), "{output}");
     ensure!(served_names(&fleet).await? == ["pplum", "tplum", "dplum"]);
@@ -172,7 +176,7 @@ async fn nothing_drops_out_of_a_template_and_an_export_is_published_as_it_was() 
     );
     repository
         .config(
-            "publish --yes --wait",
+            "publish --yes --wait --expect lost-protection:/a",
             &[settings, ("FC_PARTIALS", "../shared")],
             0,
         )
@@ -263,12 +267,9 @@ async fn a_nodes_own_variables_fill_and_override_plain_versions_with_both_gatewa
         ))
     })
     .await?;
-    fleet
-        .run(
-            &format!("config publish {} --yes --wait", file.display()),
-            0,
-        )
-        .await?;
+    let flags = "--yes --wait --expect lost-protection:/*";
+    let publish = format!("config publish {} {flags}", file.display());
+    fleet.run(&publish, 0).await?;
     for address in [fleet.pool.public(0), fleet.pool.public(1)] {
         ensure!(
             HttpRequest::get("/a")
@@ -365,7 +366,11 @@ async fn an_override_that_cancels_a_field_filter_stops_the_rollout() -> Result<(
     let repository = ConfigRepository::new(&fleet, "gateway");
     repository.write_main("", r#"{{ "filtered" }}", "deny": ["name"], "group": ""#)?;
     let output = repository
-        .config("publish --wait --canary 1", &[], 3)
+        .config(
+            "publish --wait --canary 1 --expect lost-protection:/a",
+            &[],
+            3,
+        )
         .await?;
     ensure!(
         output.contains("node-2") && output.contains("deny"),
@@ -399,7 +404,11 @@ async fn a_single_valid_file_with_actions_is_published_as_a_template() -> Result
     repository.write("krakend.yml", &text)?;
     repository.dir.push("krakend.yml");
     repository
-        .config("publish --yes --wait --var NAME=yaml", &[], 0)
+        .config(
+            "publish --yes --wait --var NAME=yaml --expect lost-protection:/a",
+            &[],
+            0,
+        )
         .await?;
     wait_until_serving(&fleet, ["yaml"; NODES]).await?;
 
@@ -432,7 +441,9 @@ async fn a_block_does_not_keep_its_default_because_its_templates_were_not_named(
     repository.write_main(r#"{{ block "guard" . }}{{ end }}"#, "open")?;
     let other_main = r#"{{ define "guard" }}x{{ end }}{"version": 3}"#;
     repository.write("other.tmpl", other_main)?;
-    repository.config("check", &[], 0).await?;
+    repository
+        .config("check --expect lost-protection:/a", &[], 0)
+        .await?;
 
     let guard = r#"{{ define "guard" }}"modifier/lua-endpoint": {"pre": "custom_error('no', 401)"}{{ end }}"#;
     repository.write("config/prod/guard.tmpl", guard)?;
@@ -443,7 +454,11 @@ async fn a_block_does_not_keep_its_default_because_its_templates_were_not_named(
     );
     let templates = [("FC_TEMPLATES", "config/prod")];
     repository
-        .config("publish --yes --wait", &templates, 0)
+        .config(
+            "publish --yes --wait --expect lost-protection:/a",
+            &templates,
+            0,
+        )
         .await?;
     wait_until_serving(&fleet, ["401"; NODES]).await
 }

@@ -79,7 +79,9 @@ async fn an_earlier_node_takes_part_in_rollouts_and_is_never_given_a_bundle() ->
     // The embedded gateway of that release has no validator.
     let mut plain = fleet.document("second");
     plain["endpoints"][1]["extra_config"] = serde_json::json!({});
-    fleet.publish(&plain, "--wait", 0).await?;
+    fleet
+        .publish(&plain, "--expect lost-protection:/admin --wait", 0)
+        .await?;
     fleet.pool.restart_with_binary(2, earlier.clone()).await?;
     fleet.pool.wait_until_joined(TIMEOUT).await?;
     plain["name"] = "third".into();

@@ -58,7 +58,9 @@ async fn wait_for_incident(fleet: &TestFleet, kind: &str) -> Result<()> {
 async fn require_key(fleet: &TestFleet) -> Result<String> {
     let mut document = fleet.document("with keys");
     document["endpoints"][0]["extra_config"] = json!({"auth/api-keys": {}});
-    fleet.publish(&document, "--wait", 0).await?;
+    fleet
+        .publish(&document, "--expect lost-protection:/users/{id} --wait", 0)
+        .await?;
     let body = json!({"name": "partner"});
     let created = fleet
         .group
