@@ -78,8 +78,9 @@ pub async fn run_managers(
                 &format!("/v1/managers/{}", percent_encode(&manager)),
             )
             .await?;
-            let text =
-                format!("removed {manager} from the group; stop it and delete its data directory");
+            let text = format!(
+                "removed {manager} from the group; stop it, save the `backups` in its data directory, and delete the rest"
+            );
             output.print_confirmation("remove-manager", &manager, &text)
         }
         ManagersCommand::Promote { manager } => {

@@ -16,6 +16,7 @@ use krakend_storage::directory_bytes;
 use krakend_system::private_files;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
 
 use crate::{
     clock,
@@ -84,10 +85,13 @@ pub async fn run(
             continue;
         }
         let is_disk_measured = group.disk().capacity_bytes().is_some();
+        let own_id = group.identity().manager_id;
         let is_time = group.inspect(|state| {
+            let is_member = |id| id == own_id || state.manager(id).is_some();
+            let now_ms = clock::group_time_ms(state);
             is_disk_measured
                 && is_worth_saving(state, settings)
-                && is_due(state.backup(), settings, clock::group_time_ms(state))
+                && is_due(state.backup(), settings, now_ms, is_member)
         });
         if is_time && !back_up(&group, &manager, settings, &volume).await {
             // The backup is still due, and repeating it at once would displace all older ones.
@@ -104,13 +108,21 @@ fn is_worth_saving(state: &ClusterState, settings: &BackupSettings) -> bool {
     state.meta().group_id.is_some() && (has_version || !settings.is_beside_data)
 }
 
-fn is_due(status: &BackupStatus, settings: &BackupSettings, now_ms: Millis) -> bool {
+/// The last backup counts only while its manager is a member, because it may be deleted with that manager's data.
+fn is_due(
+    status: &BackupStatus,
+    settings: &BackupSettings,
+    now_ms: Millis,
+    is_member: impl Fn(Uuid) -> bool,
+) -> bool {
     let has_elapsed = |at_ms: Millis, delay_ms: Millis| now_ms >= at_ms.saturating_add(delay_ms);
     match (&status.failing, &status.last) {
         (Some(failing), _) => {
             has_elapsed(failing.last_ms, settings.interval_ms.min(RETRY_DELAY_MS))
         }
-        (None, Some(last)) => has_elapsed(last.at_ms, settings.interval_ms),
+        (None, Some(last)) => {
+            !is_member(last.manager_id) || has_elapsed(last.at_ms, settings.interval_ms)
+        }
         (None, None) => true,
     }
 }
@@ -260,7 +272,7 @@ mod tests {
 
     fn saved(at_ms: Millis) -> Option<SavedBackup> {
         Some(SavedBackup {
-            manager_id: uuid::Uuid::nil(),
+            manager_id: Uuid::nil(),
             file: "f".into(),
             index: 1,
             bytes: 1,
@@ -270,7 +282,7 @@ mod tests {
 
     fn failing(last_ms: Millis) -> Option<FailedBackup> {
         Some(FailedBackup {
-            manager_id: uuid::Uuid::nil(),
+            manager_id: Uuid::nil(),
             reason: "no room".into(),
             since_ms: 1,
             last_ms,
@@ -292,8 +304,21 @@ mod tests {
             (saved(now - HOUR / 2), failing(now - RETRY_DELAY_MS), true),
         ] {
             let status = BackupStatus { last, failing };
-            assert_eq!(is_due(&status, &settings(), now), due, "{status:?}");
+            assert_eq!(
+                is_due(&status, &settings(), now, |_| true),
+                due,
+                "{status:?}"
+            );
         }
+    }
+
+    #[test]
+    fn a_backup_is_due_at_once_when_the_manager_with_the_last_one_is_removed() {
+        let status = BackupStatus {
+            last: saved(HOUR),
+            failing: None,
+        };
+        assert!(is_due(&status, &settings(), HOUR, |_| false));
     }
 
     #[test]
