@@ -12,10 +12,11 @@ use krakend_api::{ConfigurationDiff, Permission, Team, TeamEndpoints};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 
-/// The team's endpoints in the draft, as a document. It is empty while the draft is not valid JSON.
+/// The team's endpoints in the draft, as a document. A draft that is not valid JSON stays as it is, so that the manager names the error's line.
 pub fn team_document(draft: EditorDraft, owner: &Team) -> String {
-    let Ok(document) = json_edit::parse(&draft.text.read()) else {
-        return String::new();
+    let text = draft.text.read();
+    let Ok(document) = json_edit::parse(&text) else {
+        return text.as_str().to_owned();
     };
     format!("{:#}", team::own_document(&document, &owner.grant))
 }
