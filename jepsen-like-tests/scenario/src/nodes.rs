@@ -108,7 +108,6 @@ impl NodeProcess {
             &self.target.name,
             &self.program,
             &arguments,
-            // Not in the file, where the nodes of release 0.1 would reject the key.
             &[("KRAKEND_NODE_SHUTDOWN_DELAY_S", "0")],
             &self.log_path(),
         )?;

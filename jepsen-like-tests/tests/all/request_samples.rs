@@ -308,10 +308,14 @@ async fn assert_only_the_fleets_operators_see_samples(fleet: &TestFleet) -> Resu
             403,
             problem,
         )?;
-        get("/v1/failures")
+        let failures = get("/v1/failures")
             .send(fleet.group.http(0), TIMEOUT)
-            .await?
-            .ok()?;
+            .await?;
+        ensure!(
+            failures.status.is_success() == (role == "viewer"),
+            "{}",
+            failures.excerpt()
+        );
     }
     Ok(())
 }

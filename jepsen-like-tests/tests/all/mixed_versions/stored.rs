@@ -1,6 +1,7 @@
 //! Tests that current managers read the state and log that earlier releases stored.
 
 use std::fs;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -21,14 +22,23 @@ use crate::common;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Points the symlinks that managers and nodes run at the binaries in `bin_dir`. This takes effect at their next start.
-fn link_binaries(bin_dir: &Path, links: &Path) -> Result<()> {
-    for name in ["krakend-cluster-manager", "krakend-node"] {
-        let link = links.join(name);
-        let _ = fs::remove_file(&link);
-        std::os::unix::fs::symlink(bin_dir.join(name), &link)?;
-    }
-    Ok(())
+/// Points the symlink that managers run at the binary in `bin_dir`. This takes effect at their next start.
+fn link_manager(bin_dir: &Path, links: &Path) -> Result<()> {
+    let link = links.join("krakend-cluster-manager");
+    let _ = fs::remove_file(&link);
+    Ok(symlink(bin_dir.join("krakend-cluster-manager"), &link)?)
+}
+
+/// Makes nodes run the binary in `bin_dir`, without the scenario's variable that release 0.1 rejects.
+fn link_node(bin_dir: &Path, links: &Path) -> Result<()> {
+    let (script, binary) = (links.join("krakend-node"), bin_dir.join("krakend-node"));
+    let binary = binary.display();
+    let text = format!("#!/bin/sh\nunset KRAKEND_NODE_SHUTDOWN_DELAY_S\nexec '{binary}' \"$@\"\n");
+    fs::write(&script, text)?;
+    Ok(fs::set_permissions(
+        script,
+        fs::Permissions::from_mode(0o755),
+    )?)
 }
 
 async fn write(
@@ -198,7 +208,7 @@ async fn upgrade_all_at_once(cluster: &mut ScenarioCluster, bin_dir: &Path) -> R
     for manager in &mut cluster.managers {
         manager.kill().await?;
     }
-    link_binaries(bin_dir, &cluster.options.bin_dir)?;
+    link_manager(bin_dir, &cluster.options.bin_dir)?;
     fs::remove_dir_all(cluster.managers[1].data_dir().join("state"))?;
     for manager in &mut cluster.managers {
         manager.start()?;
@@ -214,7 +224,8 @@ async fn assert_same_state_as_release(released: PathBuf, level: u32) -> Result<(
     let dir = tempfile::tempdir()?;
     let links = dir.path().join("programs");
     fs::create_dir(&links)?;
-    link_binaries(&released, &links)?;
+    link_manager(&released, &links)?;
+    link_node(&released, &links)?;
     let options = ScenarioOptions {
         gateway: GatewayKind::Embedded,
         nodes: 2,
@@ -237,7 +248,7 @@ async fn assert_same_state_as_release(released: PathBuf, level: u32) -> Result<(
         (2, &current, false, "one stayed behind"),
     ] {
         cluster.managers[index].kill().await?;
-        link_binaries(bin_dir, &links)?;
+        link_manager(bin_dir, &links)?;
         if from_log {
             fs::remove_dir_all(cluster.managers[index].data_dir().join("state"))?;
         }

@@ -33,6 +33,9 @@ pub fn faketime_library() -> Option<&'static str> {
     FakeWallClock::library()
 }
 
+/// Not in the settings file, because the nodes of release 0.1 reject the key.
+const NO_SHUTDOWN_DELAY: (&str, &str) = ("KRAKEND_NODE_SHUTDOWN_DELAY_S", "0");
+
 struct PoolNode {
     dir: PathBuf,
     public: SocketAddr,
@@ -252,6 +255,16 @@ impl NodePool {
 
     /// Starts a node, killing it first if it is running, and waits until its API responds.
     pub async fn restart(&mut self, index: usize) -> Result<()> {
+        self.restart_program(index, self.binary.clone(), &[NO_SHUTDOWN_DELAY])
+            .await
+    }
+
+    async fn restart_program(
+        &mut self,
+        index: usize,
+        binary: PathBuf,
+        environment: &[(&str, &str)],
+    ) -> Result<()> {
         if self.nodes[index].process.is_some() {
             self.kill(index).await?;
         }
@@ -259,17 +272,15 @@ impl NodePool {
         let (name, log) = (format!("node-{}", index + 1), node.dir.join("log"));
         let settings = node.dir.join("service.yml").display().to_string();
         let binary = match node.clock_library {
-            None => self.binary.clone(),
-            Some(library) => wrappers::with_clock(library, &node.dir, &self.binary)?,
+            None => binary,
+            Some(library) => wrappers::with_clock(library, &node.dir, &binary)?,
         };
         let binary = match &node.machine_id {
             None => binary,
             Some(name) => wrappers::with_machine_id(name, &node.dir, &binary)?,
         };
-        // Not in the file, where the nodes of release 0.1 would reject the key.
-        let environment = [("KRAKEND_NODE_SHUTDOWN_DELAY_S", "0")];
         let arguments = ["--settings", &settings];
-        let process = ChildProcess::start_with_env(&name, &binary, &arguments, &environment, &log)?;
+        let process = ChildProcess::start_with_env(&name, &binary, &arguments, environment, &log)?;
         node.process = Some(process);
         until("the node answers", TIMEOUT, || async {
             self.status(index).await.map(PollResult::Ready)

@@ -39,8 +39,9 @@ impl NodePool {
         environment: &[(&str, &str)],
     ) -> Result<()> {
         self.terminate(index).await?;
+        let environment = [environment, &[super::NO_SHUTDOWN_DELAY]].concat();
         let binary =
-            super::wrappers::with_environment(environment, &self.nodes[index].dir, &self.binary)?;
+            super::wrappers::with_environment(&environment, &self.nodes[index].dir, &self.binary)?;
         self.restart_with_binary(index, binary).await
     }
 
@@ -49,10 +50,7 @@ impl NodePool {
         let file = self.nodes[index].dir.join("service.yml");
         let settings = std::fs::read_to_string(&file)?;
         std::fs::write(&file, settings.split("labels:").next().unwrap_or_default())?;
-        let original = std::mem::replace(&mut self.binary, binary);
-        let started = self.restart(index).await;
-        self.binary = original;
-        started
+        self.restart_program(index, binary, &[]).await
     }
 
     /// Occupies a stopped node's gossip port, until the socket is dropped.
