@@ -132,6 +132,10 @@ mod tests {
                 ),
                 "bad-host",
             ),
+            (
+                endpoint("/a", json!({"host": ["a:99999"], "url_pattern": "/"})),
+                "bad-host",
+            ),
             (with("qos/ratelimit/router", limit), "ignored-key"),
             (with("auth/validator", validator), "doubtful-option"),
         ] {

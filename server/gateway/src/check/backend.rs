@@ -4,7 +4,7 @@ use krakend_routing::parameters;
 
 use super::endpoint::warn_unknown_encoding;
 use super::linter::{ConfigLinter, ConfigObject};
-use super::paths::{is_http_url, is_intended_host, is_sequential, sanitize_host};
+use super::paths::{has_valid_port, is_http_url, is_intended_host, is_sequential, sanitize_host};
 use super::service::ServiceDefaults;
 use super::unfilled::variable_in;
 use super::{access_checks, extra, response_filters, token_rules, websocket};
@@ -239,6 +239,10 @@ pub fn read_hosts(linter: &mut ConfigLinter, object: &ConfigObject<'_>) -> Vec<S
                 ),
             };
             linter.warn("bad-host", pointer, message);
+        } else if !has_valid_port(&host) {
+            let message =
+                format!("every request to the host {raw:?} fails: use a port from 1 to 65535");
+            linter.warn_of_failure("bad-host", pointer, message);
         }
         hosts.push(host);
     }

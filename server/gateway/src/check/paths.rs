@@ -164,13 +164,17 @@ fn parse_leading_host(text: &str) -> Option<(String, usize)> {
     ))
 }
 
-/// Whether the sanitized host still matches the configured one, and its port is valid.
+/// Whether the sanitized host still matches the configured one.
 pub fn is_intended_host(raw: &str, sanitized: &str) -> bool {
     let raw = raw.trim();
     let raw = raw.strip_suffix('/').unwrap_or(raw);
-    let same = sanitized == raw || sanitized.strip_prefix("http://") == Some(raw);
+    sanitized == raw || sanitized.strip_prefix("http://") == Some(raw)
+}
+
+/// Whether the sanitized host has no port, or one that can be connected to.
+pub fn has_valid_port(sanitized: &str) -> bool {
     let port = sanitized.splitn(3, ':').nth(2);
-    same && port.is_none_or(|port| port.parse::<u16>().is_ok_and(|port| port > 0))
+    port.is_none_or(|port| port.parse::<u16>().is_ok_and(|port| port > 0))
 }
 
 /// Whether a host that is used verbatim (`disable_host_sanitize`) is a valid HTTP or HTTPS URL.
@@ -215,7 +219,7 @@ mod tests {
         let is_intended =
             |host: &str| is_intended_host(host, &sanitize_host(host).expect("a host"));
         assert!(is_intended("http://a:80/") && is_intended("a") && is_intended("https://a.b:443"));
-        assert!(!is_intended("$B_HOST") && !is_intended("http://a:99999") && !is_intended("<a>"));
+        assert!(!is_intended("$B_HOST") && !is_intended("<a>"));
     }
 
     #[test]
