@@ -36,7 +36,7 @@ jobs:
             tar --extract --file "$version.tar.xz" --strip-components=1 --directory "$version"
             tar --create --xz --file "released/$commit/programs.tar.xz" --directory "$version/usr/bin" .
           done
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: earlier-releases
           path: released
@@ -47,24 +47,25 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
+      # The tests take Prometheus, HAProxy and Chromium from Debian 12.
       image: rust:1.100-bookworm
       # The fault tests create network namespaces and mount file systems.
       options: --privileged
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-go@v5
+      - uses: actions/checkout@v7
+      - uses: actions/setup-go@v7
         with:
           go-version-file: server/tools/reference-krakend/go.mod
           cache: false
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v7
         with:
           node-version: 26
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
           environment-name: python
           create-args: python=3.15 pip
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: earlier-releases
           path: /tmp/released
@@ -81,7 +82,7 @@ jobs:
   macos:
     runs-on: macos-15
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - name: Build krakendctl
         run: |
           rustup toolchain install 1.100 --profile minimal
@@ -93,7 +94,7 @@ jobs:
           mkdir "$name"
           cp target/dist/krakendctl LICENSE deploy/notices/THIRD-PARTY-NOTICES.txt "$name"
           tar --create --xz --file "$name.tar.xz" "$name"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: files-macos
           path: krakendctl-*.tar.xz
@@ -105,13 +106,13 @@ jobs:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     # The programs' C library, and the images' BusyBox, come from this system.
-    container: rust:1.100-bookworm
+    container: rust:1.100-trixie
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-node@v4
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
         with:
           node-version: 26
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - name: Install the tools
@@ -120,7 +121,7 @@ jobs:
           apt-get install -y --no-install-recommends libc6-dev
           git config --global --add safe.directory "$PWD"
       - run: cargo xtask release --tag "$GITHUB_REF_NAME"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: files-${{ matrix.runner }}
           path: target/release-files
@@ -131,7 +132,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           pattern: files-*
           path: parts

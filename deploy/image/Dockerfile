@@ -6,9 +6,9 @@
 # `cargo xtask image` builds the same without an engine, and reads their configuration from the last two stages. Keep to the
 # instructions that it knows (deploy/xtask/src/image/dockerfile.rs), one on each line.
 
-FROM rust:1.100-bookworm AS build
+FROM rust:1.100-trixie AS build
 RUN rustup target add wasm32-unknown-unknown
-COPY --from=node:26-bookworm-slim /usr/local/ /usr/local/
+COPY --from=node:26-trixie-slim /usr/local/ /usr/local/
 ENV KRAKEND_REQUIRE_EDITOR=1
 WORKDIR /src
 COPY . .
@@ -23,7 +23,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,targe
 FROM scratch AS programs
 COPY --from=build /out/ /
 
-FROM debian:bookworm-slim AS packages
+FROM debian:trixie-slim AS packages
 WORKDIR /tmp
 RUN apt-get update && apt-get download busybox-static ca-certificates \
     && for package in *.deb; do dpkg -x "$package" /packages && dpkg -f "$package" >"/packages/${package%%_*}.control" || exit 1; done

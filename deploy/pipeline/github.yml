@@ -26,7 +26,7 @@ jobs:
     env:
       FLEET: staging
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         # With the history, the script can refuse a commit that is older than the last published one.
         with: {fetch-depth: 0}
       - if: github.event_name == 'pull_request'
@@ -40,6 +40,6 @@ jobs:
     needs: staging
     runs-on: self-hosted
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: FLEET=eu ./gateway.sh promote gateway --from staging --strict
       - run: FLEET=us ./gateway.sh promote gateway --from staging --strict
