@@ -104,7 +104,7 @@ pub fn run(args: &BenchArgs) -> Result<()> {
             .arg(release.with_file_name("bench-gateway"));
         let mut programs = vec![
             ("--haproxy", HAPROXY.ensure()?),
-            ("--krakend", krakend::ensure()?),
+            ("--krakend", krakend::ensure_v3()?),
         ];
         if benchmark == "gateway" {
             programs.extend([("--nginx", NGINX.ensure()?), ("--wrk", WRK.ensure()?)]);
@@ -133,7 +133,8 @@ pub(crate) fn exec_simulation(package: &str, arguments: &[String]) -> Result<()>
 /// Runs the suite of edits, also on the reference KrakenD if that can be built.
 fn exec_edits(arguments: &[String]) -> Result<()> {
     let mut arguments = arguments.to_vec();
-    arguments.extend(krakend::ensure()?.map(|program| format!("--krakend={}", program.display())));
+    arguments
+        .extend(krakend::ensure_v2()?.map(|program| format!("--krakend={}", program.display())));
     exec_simulation("krakend-edit-bench", &arguments)
 }
 
@@ -155,6 +156,7 @@ fn ensure_peer(
         name,
         description,
         sources,
+        package: ".",
         flags: &[],
         environment: &[],
     })?

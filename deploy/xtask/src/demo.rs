@@ -44,7 +44,10 @@ enum GatewayKind {
 pub fn run(args: &DemoArgs) -> Result<()> {
     let bin_dir = build::bin_dir()?;
     let krakend = match args.gateway {
-        Some(GatewayKind::Krakend) => Some(krakend::ensure()?.context(NO_KRAKEND_MESSAGE)?),
+        Some(GatewayKind::Krakend) => match krakend::find_installed() {
+            Some(installed) => Some(installed),
+            None => Some(krakend::ensure_v3()?.context(NO_KRAKEND_MESSAGE)?),
+        },
         Some(GatewayKind::Embedded) => None,
         None if args.company => None,
         None => krakend::find_installed(),

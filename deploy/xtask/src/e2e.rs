@@ -8,6 +8,7 @@ mod compose;
 mod http;
 mod images;
 mod keycloak;
+mod krakend_specs;
 mod kubernetes;
 mod load;
 mod report;
@@ -42,6 +43,8 @@ pub enum E2eScenario {
     Systemd(SandboxArgs),
     /// A browser signs in at Keycloak; needs Java 25 and Maven, but not root
     SignIn,
+    /// KrakenD's own specs on KrakenD 3, on a node in front of it, and on the embedded gateway; needs Go
+    KrakendSpecs,
     /// The tests beyond the quick tier on optimised programs, with long simulations and fault runs
     LongRuns,
 }
@@ -87,6 +90,7 @@ pub fn run(scenario: &E2eScenario) -> Result<()> {
         E2eScenario::Compose(args) => run_in_sandbox(DeploymentPlatform::Compose, args),
         E2eScenario::Systemd(args) => run_in_sandbox(DeploymentPlatform::Systemd, args),
         E2eScenario::SignIn => keycloak::run(),
+        E2eScenario::KrakendSpecs => krakend_specs::run(),
         E2eScenario::LongRuns => crate::test::run_long(),
     }
 }

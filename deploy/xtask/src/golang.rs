@@ -16,6 +16,8 @@ pub struct GoProgram {
     pub description: &'static str,
     /// The source directory, relative to the repository root.
     pub sources: &'static str,
+    /// The main package: `.`, or one of a module that `go.mod` requires.
+    pub package: &'static str,
     /// Additional flags for `go build`.
     pub flags: &'static [&'static str],
     pub environment: &'static [(&'static str, &'static str)],
@@ -49,11 +51,28 @@ pub fn ensure(program: &GoProgram) -> Result<Option<PathBuf>> {
         .args(program.flags)
         .arg("-o")
         .arg(&temp_path)
-        .arg(".");
+        .arg(program.package);
     run::run(&mut build)?;
     std::fs::rename(&temp_path, &binary)
         .with_context(|| format!("rename to {}", binary.display()))?;
     Ok(Some(binary))
+}
+
+/// Returns the directory of a `module` that the `go.mod` in `sources` requires, fetching it if necessary.
+///
+/// # Errors
+/// Go is missing, or does not know the module.
+pub fn module_dir(sources: &str, module: &str) -> Result<PathBuf> {
+    let output = Command::new(find_go().context("there is no go on the PATH")?)
+        .current_dir(run::repo_root().join(sources))
+        .args(["mod", "download", "-json", module])
+        .output()?;
+    let description: serde_json::Value = serde_json::from_slice(&output.stdout)
+        .with_context(|| String::from_utf8_lossy(&output.stderr).into_owned())?;
+    let dir = description["Dir"].as_str();
+    Ok(dir
+        .with_context(|| format!("fetch {module}: {description}"))?
+        .into())
 }
 
 fn find_go() -> Option<PathBuf> {

@@ -50,14 +50,14 @@ pub fn ensure(require_all: bool) -> Result<()> {
     if OAUTH2_PROXY.ensure()?.is_none() {
         eprintln!("setup: no micromamba to install oauth2-proxy; its test is left out");
     }
-    match krakend::ensure()? {
-        Some(path) => eprintln!("setup: KrakenD {}", path.display()),
-        None if run::is_ci() => {
-            bail!("there is neither a krakend nor a go on the PATH; with CI=true that is a failure")
+    for found in [krakend::ensure_v2()?, krakend::ensure_v3()?] {
+        match found {
+            Some(path) => eprintln!("setup: KrakenD {}", path.display()),
+            None if run::is_ci() => {
+                bail!("there is no go on the PATH to build KrakenD; with CI=true that is a failure")
+            }
+            None => eprintln!("setup: no go on the PATH; what needs a real KrakenD is left out"),
         }
-        None => eprintln!(
-            "setup: no krakend and no go on the PATH; what needs a real KrakenD is left out"
-        ),
     }
     Ok(())
 }

@@ -171,8 +171,11 @@ fn stage<T>(name: &str, work: impl FnOnce() -> Result<T>) -> Result<T> {
 
 fn full_environment(skips_file: &Path) -> Result<Environment> {
     let mut environment = vec![(SKIPS_VARIABLE, skips_file.into())];
-    if let Some(krakend) = krakend::ensure()? {
+    if let Some(krakend) = krakend::ensure_v2()? {
         environment.push(("KRAKEND_BIN", krakend.into()));
+    }
+    if let Some(krakend) = krakend::ensure_v3()? {
+        environment.push(("KRAKEND3_BIN", krakend.into()));
     }
     if let Some(program) = ALERTMANAGER.ensure()? {
         environment.push(("ALERTMANAGER_BIN", program.into()));

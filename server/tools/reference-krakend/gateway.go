@@ -54,21 +54,10 @@ func serve(cfg config.ServiceConfig) {
 	findHostsByDNS(cfg, logger)
 	loadPlugins(ctx, cfg, logger)
 	revoked := openRevoker(ctx, cfg, logger)
-	if emulatesV3() {
-		revoked = withClaimPaths(revoked)
-	}
 	collector := metrics.New(ctx, cfg.ExtraConfig, logger)
 	defer openTelemetry(ctx, cfg, logger)()
-	// Each backend and endpoint gets its own stack, because log prefixes in the 3.0 mode depend on it.
-	backends := func(backend *config.Backend) proxy.Proxy {
-		return backendFactory(backendLogger(logger, backend), collector)(backend)
-	}
-	pipes := proxy.FactoryFunc(func(endpoint *config.EndpointConfig) (proxy.Proxy, error) {
-		return proxyFactory(endpointLogger(logger, endpoint), backends, collector).New(endpoint)
-	})
-	handlers := func(endpoint *config.EndpointConfig, pipe proxy.Proxy) gin.HandlerFunc {
-		return handlerFactory(endpointLogger(logger, endpoint), collector, revoked)(endpoint, pipe)
-	}
+	pipes := proxyFactory(logger, backendFactory(logger, collector), collector)
+	handlers := handlerFactory(logger, collector, revoked)
 	withCors := cors.NewRunServerWithLogger(
 		cors.RunServer(server.RunServerWithLoggerFactory(logger)), logger)
 	withPlugins := serverplugin.New(logger, serverplugin.RunServer(withCors))

@@ -36,7 +36,6 @@ type options struct {
 }
 
 func main() {
-	applyEmulatedVersion()
 	fillAliases()
 	registerEncodings()
 	if len(os.Args) < 2 {

@@ -40,11 +40,6 @@ func parseFile(file string) (config.ServiceConfig, error) {
 	if err := decode(file, &cfg); err != nil {
 		return cfg, fmt.Errorf("'%s': %w", file, err)
 	}
-	if emulatesV3() {
-		if err := translateV3(&cfg); err != nil {
-			return cfg, config.CheckErr(err, file)
-		}
-	}
 	if err := cfg.Init(); err != nil {
 		return cfg, config.CheckErr(err, file)
 	}

@@ -32,10 +32,10 @@ const fn localhost(port: u16) -> SocketAddr {
 pub fn prepare(artifacts: &ArtifactSource, state: &Path) -> Result<()> {
     artifacts.write_images(state)?;
     let haproxy = json!({"Cmd": ["/usr/bin/haproxy", "-f", "/usr/local/etc/haproxy/haproxy.cfg"]});
-    images::write_stand_in(&HAPROXY, "haproxy:2.6-alpine", &haproxy, state)?;
+    images::write_stand_in(&HAPROXY, "haproxy:3.4-alpine", &haproxy, state)?;
     let prometheus =
         json!({"Cmd": ["/usr/bin/prometheus", "--config.file=/etc/prometheus/prometheus.yml"]});
-    images::write_stand_in(&PROMETHEUS, "prom/prometheus:v2.42.0", &prometheus, state)?;
+    images::write_stand_in(&PROMETHEUS, "prom/prometheus:v3.17.1", &prometheus, state)?;
     // The scenario edits the sample configuration, so it works on a copy.
     std::fs::create_dir(state.join("deploy"))?;
     let mut copy = run::in_repository("cp");

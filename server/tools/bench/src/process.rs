@@ -225,6 +225,8 @@ fn spawn(spec: &ProcessSpec) -> Result<Child> {
     let file = OpenOptions::new().create(true).append(true).open(&spec.log);
     let file = file.with_context(log)?;
     let mut command = Command::new(&spec.program);
+    // KrakenD would send a usage report.
+    command.env("USAGE_DISABLE", "1");
     command
         .args(&spec.arguments)
         .stdin(Stdio::null())

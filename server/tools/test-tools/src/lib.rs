@@ -75,6 +75,17 @@ pub fn find_krakend() -> Option<PathBuf> {
     found
 }
 
+/// KrakenD 3 from `KRAKEND3_BIN`, or from a `go build` in its directory. Skips the test if there is none.
+pub fn find_krakend_3() -> Option<PathBuf> {
+    let built = concat!(env!("CARGO_MANIFEST_DIR"), "/../krakend-3/krakend");
+    let path = env::var_os("KRAKEND3_BIN").map_or_else(|| built.into(), PathBuf::from);
+    if !path.is_file() {
+        skip("no KrakenD 3 in KRAKEND3_BIN; `cargo xtask setup` builds one");
+        return None;
+    }
+    Some(path)
+}
+
 /// Like [`report_skipped`], but fails the test if `CI=true`.
 pub fn skip(reason: &str) {
     let is_ci = env::var("CI").is_ok_and(|ci| ci == "true");

@@ -111,7 +111,7 @@ impl Server {
             bad["extra_config"] = json!({"krakend-node/concurrency": {"max_calls": max_calls}});
         }
         let document = json!({
-            "version": 3,
+            "version": 4,
             "listen_ip": address.ip(),
             "port": address.port(),
             "timeout": format!("{}s", backends.timeout.as_secs()),

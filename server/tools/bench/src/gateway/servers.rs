@@ -169,7 +169,7 @@ impl ServerSetup<'_> {
             service[name] = options.clone();
         }
         let mut document = json!({
-            "version": 3,
+            "version": 4,
             "listen_ip": self.listen.ip(),
             "port": self.listen.port(),
             "timeout": "20s",
