@@ -70,6 +70,24 @@ async fn everything_acknowledged_is_there_after_reopening() {
 }
 
 #[tokio::test]
+async fn a_snapshot_replaces_a_shorter_tail_of_a_higher_term() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = open(dir.path()).unwrap();
+    append(&log, records(1, 0..5)).await.unwrap();
+    log.save_committed(position(1, 4)).await.unwrap();
+    log.purge(position(1, 2)).await.unwrap();
+    append(&log, records(5, 5..7)).await.unwrap();
+    log.purge(position(3, 20)).await.unwrap();
+    append(&log, records(3, 21..23)).await.unwrap();
+    log.close().await;
+    let log = open(dir.path()).unwrap();
+    assert_eq!(log.summary().await.unwrap().last, Some(position(3, 22)));
+    let read = log.read(0, 100, usize::MAX).await.unwrap();
+    assert_eq!(read, records(3, 21..23));
+    log.close().await;
+}
+
+#[tokio::test]
 async fn a_read_ends_at_its_byte_limit_but_never_empty() {
     let dir = tempfile::tempdir().unwrap();
     let log = open(dir.path()).unwrap();

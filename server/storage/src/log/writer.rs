@@ -180,7 +180,19 @@ impl LogWriter {
             }
             LogCommand::Purge { upto, done } => {
                 failpoint::reach("log-purge");
-                self.write("to purge", done, |engine| engine.purge(upto.into()));
+                // A snapshot can replace a shorter tail of a higher term. If that stayed the last
+                // position, the engine would reject the entry after the snapshot.
+                let state = self.engine.log_state();
+                let last = state.last().copied().map(LogPosition::from);
+                let is_stale = last.is_some_and(|last| last.index <= upto.index && last > upto);
+                let kept = state.purged().max(state.committed());
+                let first = kept.map_or(0, |kept| kept.1 + 1);
+                self.write("to purge", done, |engine| {
+                    if is_stale {
+                        engine.truncate(first)?;
+                    }
+                    engine.purge(upto.into())
+                });
                 failpoint::reach("log-purged");
             }
             LogCommand::Read {
