@@ -2,11 +2,13 @@
 
 use std::{
     fs::File,
-    io::{self, BufReader, Write},
+    io::{self, Write},
     path::Path,
 };
 
-use age::{Decryptor, Encryptor, IdentityFile, Recipient, stream::StreamWriter};
+use age::{
+    Decryptor, Encryptor, IdentityFile, Recipient, armor::ArmoredReader, stream::StreamWriter,
+};
 
 /// Public keys that are valid together.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,7 +70,7 @@ impl BackupRecipients {
 
 /// Without the key, only the header can be checked.
 pub(super) fn has_age_header(path: &Path) -> bool {
-    File::open(path).is_ok_and(|file| Decryptor::new_buffered(BufReader::new(file)).is_ok())
+    File::open(path).is_ok_and(|file| Decryptor::new_buffered(ArmoredReader::new(file)).is_ok())
 }
 
 /// Decrypts a backup with any of the keys in `identities`, which is the text of an identity file.
@@ -82,7 +84,7 @@ pub fn decrypt_backup(
     let identities = identities
         .filter(|keys| !keys.is_empty())
         .ok_or(BackupEncryptionError::Identity)?;
-    let decryptor = Decryptor::new_buffered(BufReader::new(encrypted))?;
+    let decryptor = Decryptor::new_buffered(ArmoredReader::new(encrypted))?;
     let mut plain = decryptor.decrypt(
         identities
             .iter()

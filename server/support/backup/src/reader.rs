@@ -14,7 +14,8 @@ use crate::{
     pairs::{KeyValuePair, KeyValueReader},
 };
 
-const AGE_MAGIC: &[u8] = b"age-encryption";
+/// How a file from `age` begins, without and with `--armor`.
+const AGE_MAGICS: [&[u8]; 2] = [b"age-encryption", b"-----BEGIN AGE"];
 const CHUNK_BYTES: usize = 64 * 1024;
 
 /// A backup is unusable. None of its content was applied.
@@ -126,7 +127,7 @@ fn verify_header(file: &mut File, path: &Path, bytes: u64) -> Result<u32, Backup
     file.take(MAGIC.len() as u64 + 8)
         .read_to_end(&mut header)
         .map_err(FileError::of("read", path))?;
-    if header.starts_with(AGE_MAGIC) {
+    if AGE_MAGICS.iter().any(|magic| header.starts_with(magic)) {
         return Err(BackupError::Encrypted { file: path.into() });
     }
     let magic_len = header.len().min(MAGIC.len());
