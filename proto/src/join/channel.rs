@@ -17,6 +17,8 @@ use crate::tls;
 
 /// The timeout for the TCP connection, and again for the TLS and HTTP/2 handshakes.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// A proxy first looks up the manager's name, and connects to it.
+const PROXY_TIMEOUT: Duration = Duration::from_secs(15);
 /// The largest gRPC message that is decoded. It leaves room for a sample (at most 2 MiB) or a chunk (256 KiB).
 const MAX_MESSAGE_BYTES: usize = 4 << 20;
 /// How much of a download may be in flight. On a slow link, the session's messages wait behind these bytes.
@@ -73,7 +75,8 @@ pub async fn dial(
     dialer: &impl ManagerDialer,
     address: &str,
 ) -> Result<DialedStream, ConnectError> {
-    let dialed = tokio::time::timeout(CONNECT_TIMEOUT, dialer.dial(address)).await;
+    let timeout = dialer.proxy().map_or(CONNECT_TIMEOUT, |_| PROXY_TIMEOUT);
+    let dialed = tokio::time::timeout(timeout, dialer.dial(address)).await;
     let at = address.to_owned();
     Err(match (dialed, dialer.proxy()) {
         (Ok(Ok(stream)), _) => return Ok(stream),
@@ -87,7 +90,7 @@ pub async fn dial(
         (Err(_), Some(proxy)) => ConnectError::Proxy {
             proxy,
             at,
-            reason: format!("no response within {CONNECT_TIMEOUT:?}"),
+            reason: format!("no response within {timeout:?}"),
         },
     })
 }

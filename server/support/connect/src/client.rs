@@ -197,7 +197,7 @@ impl Dialer for ClientConnector {
         let config = self.tls.get_or_try_init(load).await?.clone();
         tls_handshake(config, stream, uri).await.map_err(|error| {
             let advice = if is_not_tls(&error) {
-                "if the server has no TLS, write http://".to_owned()
+                "the server speaks plain http:// there".to_owned()
             } else {
                 format!("{} names the authority to trust", self.ca_setting)
             };

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use http::Uri;
+use http::header::{HOST, PROXY_AUTHORIZATION};
 use http::uri::Scheme;
-use hyper_util::client::legacy::connect::proxy::{SocksV5, Tunnel};
+use http::{Request, Uri};
+use hyper_util::client::legacy::connect::proxy::SocksV5;
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -65,9 +66,9 @@ pub(crate) async fn open_tunnel<D: Dialer>(
     proxy: &ForwardProxy,
     uri: Uri,
 ) -> Result<OutboundStream, BoxError> {
-    let direct = DirectConnector(dialer.clone());
     match proxy.kind {
         ProxyScheme::Socks => {
+            let direct = DirectConnector(dialer.clone());
             let mut socks = SocksV5::new(proxy.address.clone(), direct);
             if let Some((user, password)) = &proxy.credentials {
                 socks = socks.with_auth(user.clone(), password.clone());
@@ -75,13 +76,40 @@ pub(crate) async fn open_tunnel<D: Dialer>(
             Ok(socks.call(uri).await?)
         }
         ProxyScheme::Http => {
-            let mut tunnel = Tunnel::new(proxy.address.clone(), direct);
-            if let Some(authorization) = &proxy.authorization {
-                tunnel = tunnel.with_auth(authorization.clone());
-            }
-            Ok(tunnel.call(uri).await?)
+            let stream = open_directly(dialer, proxy.address.clone()).await?;
+            request_tunnel(stream, proxy, &uri).await
         }
     }
+}
+
+/// Sends CONNECT. hyper-util's `Tunnel` does too, but its error lacks the proxy's status.
+async fn request_tunnel(
+    stream: OutboundStream,
+    proxy: &ForwardProxy,
+    uri: &Uri,
+) -> Result<OutboundStream, BoxError> {
+    let host = uri.host().ok_or("the URL has no host")?;
+    let authority = format!("{host}:{}", uri.port_u16().unwrap_or(443));
+    let mut request = Request::connect(&authority).header(HOST, &authority);
+    if let Some(authorization) = &proxy.authorization {
+        request = request.header(PROXY_AUTHORIZATION, authorization);
+    }
+    let request = request.body(String::new())?;
+    let mut builder = hyper::client::conn::http1::Builder::new();
+    let (mut sender, connection) = builder.title_case_headers(true).handshake(stream).await?;
+    let exchange = async move {
+        let response = sender.send_request(request).await?;
+        if !response.status().is_success() {
+            return Err(format!("the proxy responds with {}", response.status()).into());
+        }
+        Ok::<_, BoxError>(hyper::upgrade::on(response).await?)
+    };
+    // A failure of the connection also fails the exchange.
+    let (tunnel, _) = tokio::join!(exchange, connection.with_upgrades());
+    let parts = tunnel?
+        .downcast()
+        .map_err(|_| "the tunnel has another type")?;
+    Ok(parts.io)
 }
 
 async fn open_directly<D: Dialer>(dialer: &D, uri: Uri) -> Result<OutboundStream, BoxError> {
