@@ -1,5 +1,6 @@
 //! Reads the operations of an OpenAPI 3 or Swagger 2 document.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use anyhow::{Context, bail, ensure};
@@ -27,6 +28,12 @@ impl fmt::Display for Operation<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.method, self.path)
     }
+}
+
+fn method_rank(method: &str) -> usize {
+    let mut methods = METHODS.iter();
+    let rank = methods.position(|known| known.eq_ignore_ascii_case(method));
+    rank.unwrap_or(METHODS.len())
 }
 
 impl ApiDocument {
@@ -58,18 +65,32 @@ impl ApiDocument {
                 path_item.get("security").is_none(),
                 "{path} has `security`, which OpenAPI ignores on a path: move it to the operations"
             );
-            for method in METHODS {
-                if let Some(definition) = path_item.get(method) {
-                    operations.push(Operation {
-                        path,
-                        method: method.to_ascii_uppercase(),
-                        // An unresolved operation would seem to have no security.
-                        definition: self
-                            .resolve_checked(definition, ObjectKind::Operation)
-                            .with_context(|| format!("{method} {path}"))?,
-                        path_item,
-                    });
+            // Operations may also stand beside a `$ref`, and then take precedence.
+            let mut definitions = BTreeMap::new();
+            for level in [path_item, item] {
+                let standard = METHODS.into_iter().chain(["query"]);
+                let standard = standard.filter_map(|method| Some((method, level.get(method)?)));
+                let additional = level["additionalOperations"].as_object().into_iter();
+                let additional = additional
+                    .flatten()
+                    .map(|(name, value)| (name.as_str(), value));
+                for (method, definition) in standard.chain(additional) {
+                    definitions.insert(method.to_ascii_uppercase(), definition);
                 }
+            }
+            let mut definitions = Vec::from_iter(definitions);
+            definitions.sort_by_key(|(method, _)| method_rank(method));
+            for (method, definition) in definitions {
+                // An unresolved operation would seem to have no security.
+                let definition = self
+                    .resolve_checked(definition, ObjectKind::Operation)
+                    .with_context(|| format!("{} {path}", method.to_ascii_lowercase()))?;
+                operations.push(Operation {
+                    path,
+                    method,
+                    definition,
+                    path_item,
+                });
             }
         }
         operations.sort_by_key(|operation| operation.path);
@@ -153,13 +174,21 @@ impl ApiDocument {
         url
     }
 
+    /// A list of Swagger 2 that an operation inherits from the root, unless it has its own.
+    pub fn swagger_list<'d>(&'d self, operation: &Operation<'d>, name: &str) -> Vec<&'d str> {
+        let mut levels = [operation.definition, &self.0].into_iter();
+        let list = levels.find_map(|level| level[name].as_array());
+        Vec::from_iter(list.into_iter().flatten().filter_map(Value::as_str))
+    }
+
     fn swagger_server(&self, operation: &Operation<'_>) -> String {
         let base_path = self.0["basePath"].as_str().unwrap_or_default();
         let Some(host) = self.0["host"].as_str().filter(|host| !host.is_empty()) else {
             return base_path.to_owned();
         };
-        let mut levels = [operation.definition, &self.0].into_iter();
-        let scheme = levels.find_map(|level| level["schemes"][0].as_str());
+        let schemes = self.swagger_list(operation, "schemes");
+        let secure = schemes.iter().find(|scheme| **scheme == "https");
+        let scheme = secure.or(schemes.first()).copied();
         format!(
             "{}://{host}/{}",
             scheme.unwrap_or("http"),

@@ -13,6 +13,9 @@ use super::{
     traffic,
 };
 
+/// How far `allOf` and its like are followed in a parameter's schema.
+const MAX_SCHEMA_DEPTH: usize = 4;
+
 const PASS_THROUGH: &str = "krakend-node/pass-through";
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -384,6 +387,8 @@ fn inputs_and_checks(
             Some("query") if is_exploded_object(document, parameter) => {
                 security.query_strings.insert("*".into())
             }
+            // OpenAPI 3.2 describes the whole query as one parameter.
+            Some("querystring") => security.query_strings.insert("*".into()),
             Some("query") => security.query_strings.insert(name),
             Some("header") => security.headers.insert(name),
             Some("cookie") => security.headers.insert("Cookie".into()),
@@ -407,9 +412,20 @@ fn split_url(url: &str) -> (&str, &str) {
 }
 
 fn is_exploded_object(document: &ApiDocument, parameter: &Value) -> bool {
-    let schema = document.resolve(&parameter["schema"]);
-    let is_object = schema.is_ok_and(|schema| schema["type"] == "object");
+    let is_object = may_be_object(document, &parameter["schema"], MAX_SCHEMA_DEPTH);
     parameter["style"] == "deepObject" || (is_object && parameter["explode"] != false)
+}
+
+fn may_be_object(document: &ApiDocument, schema: &Value, depth: usize) -> bool {
+    let (Ok(schema), Some(depth)) = (document.resolve(schema), depth.checked_sub(1)) else {
+        return false;
+    };
+    let types = schema["type"].as_array();
+    let lists = ["allOf", "anyOf", "oneOf"].map(|name| schema[name].as_array());
+    let mut parts = lists.into_iter().flatten().flatten();
+    schema["type"] == "object"
+        || types.is_some_and(|types| types.iter().any(|name| name == "object"))
+        || parts.any(|part| may_be_object(document, part, depth))
 }
 
 /// Header names are equal in any case.

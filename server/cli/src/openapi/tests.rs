@@ -413,3 +413,50 @@ fn every_backend_gets_the_backend_config() {
     let imported = run(document(json!({"/a": {"get": {}}})), &options).expect("imported");
     assert_eq!(imported.endpoints[0]["backend"][0]["extra_config"], limit);
 }
+
+#[test]
+fn no_operation_is_left_out_without_a_warning() {
+    let mut root = document(json!({"/a": {
+        "$ref": "#/components/pathItems/a",
+        "post": {},
+        "query": {},
+        "additionalOperations": {"COPY": {}},
+    }}));
+    root["components"]["pathItems"] = json!({"a": {"get": {}}});
+    let result = run(root, &options()).expect("imported");
+    assert_eq!(result.endpoints.len(), 2);
+    let warnings = result.warnings.join("\n");
+    for operation in ["QUERY /a is left out", "COPY /a is left out"] {
+        assert!(warnings.contains(operation), "{warnings}");
+    }
+}
+
+#[test]
+fn the_members_of_an_object_in_the_query_pass() {
+    for parameter in [
+        json!({"name": "f", "in": "querystring"}),
+        json!({"name": "f", "in": "query", "schema": {"type": ["object", "null"]}}),
+        json!({"name": "f", "in": "query", "schema": {"allOf": [{"type": "object"}]}}),
+    ] {
+        let result = imported(json!({"/a": {"get": {"parameters": [parameter]}}}));
+        assert_eq!(result.endpoints[0]["input_query_strings"], json!(["*"]));
+    }
+}
+
+#[test]
+fn swagger_prefers_https_and_inherits_media_types() {
+    let root = json!({
+        "swagger": "2.0",
+        "host": "files.example.com",
+        "schemes": ["http", "https"],
+        "produces": ["application/octet-stream"],
+        "paths": {"/a": {"get": {}}},
+    });
+    let result = run(root, &ImportOptions::default()).expect("imported");
+    let endpoint = &result.endpoints[0];
+    assert_eq!(
+        endpoint["backend"][0]["host"][0],
+        "https://files.example.com"
+    );
+    assert_eq!(endpoint["timeout"], "5m");
+}

@@ -1,7 +1,5 @@
 //! The headers and the time that an operation needs, apart from its parameters.
 
-use serde_json::Value;
-
 use super::document::{ApiDocument, Operation};
 
 /// HTTP's own headers, which documents do not declare. None of them is a credential.
@@ -74,12 +72,8 @@ fn media_types(document: &ApiDocument, operation: &Operation<'_>) -> Vec<String>
     let contents =
         messages.filter_map(|message| document.resolve(message).ok()?["content"].as_object());
     let openapi_3 = contents.flat_map(|content| content.keys().map(String::as_str));
-    let lists = ["consumes", "produces"].map(|key| definition[key].as_array());
-    let swagger_2 = lists
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter_map(Value::as_str);
+    let lists = ["consumes", "produces"].map(|name| document.swagger_list(operation, name));
+    let swagger_2 = lists.into_iter().flatten();
     openapi_3
         .chain(swagger_2)
         .map(str::to_ascii_lowercase)
