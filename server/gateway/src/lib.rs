@@ -37,17 +37,18 @@ pub use base::cores::{run_on_every_core, set_thread_count};
 pub use base::memory_budget::{BufferLimits, buffered_bytes};
 pub use base::open_files::{set_krakend_open_files, set_max_sockets};
 pub use check::{
-    CheckStrictness, ConfigReport, Finding, FindingGroup, FindingSeverity, IgnoredFeature,
-    KrakendCheckResult, MAX_DOCUMENT_BYTES, ServingEdition, acceptance_advice, check, check_files,
-    check_new, check_new_before_krakend, coerce_like_krakend, dropped_protections,
-    embedded_only_features, health_route, ignored_features, is_root_key, may_have_wildcards, parse,
-    parse_routes, sanitize_host,
+    CheckStrictness, CheckTarget, ConfigReport, Finding, FindingGroup, FindingSeverity,
+    IgnoredFeature, KrakendCheckResult, MAX_DOCUMENT_BYTES, NO_EFFECT, ProtectionGap,
+    ServingEdition, acceptance_advice, check, check_files, check_new, check_new_before_krakend,
+    coerce_like_krakend, embedded_only_features, health_route, ignored_features, is_root_key,
+    may_have_wildcards, parse, parse_routes, protection_gaps, sanitize_host,
 };
 pub use config::tls::TlsError;
 pub use config::tls::server_settings::TlsSettings;
 pub use config::{
     AllowList, BackendConfig, BackendEncoding, CATCH_ALL, ClientIpRules, EndpointConfig,
-    GoDurationError, OutputEncoding, ServiceConfig, parse_duration, route_table,
+    GoDurationError, OutputEncoding, ServiceConfig, ServingGateways, node_members, parse_duration,
+    route_table,
 };
 pub use engine::{
     ApplyError, Engine, PathGuard, ProxiedEndpoint, ProxiedRoutes, TokenRevokedError, TokenScreen,
@@ -57,7 +58,7 @@ pub use exchange::GatewayBody;
 pub use exchange::headers::{GATEWAY_VERSION, gateway_version, remove_connection_options};
 pub use features::limits::{LimitedClient, LimitedClients, SharedLimiter};
 pub use features::security::ip_filter::in_plugin_section as ip_filter_plugin;
-pub use features::{LOG_TARGET, RevokeError};
+pub use features::{LOG_TARGET, RevokeError, without_query_credentials};
 pub use krakend_document::SyntaxVersion;
 pub use krakend_routing::Router;
 pub use monitoring::statistics::{

@@ -2,8 +2,9 @@
 
 use serde_json::Value;
 
-/// Codes of findings about key names, which no variable value can change.
-const NAME_FINDING_CODES: [&str; 6] = [
+/// Codes of findings about names and structure, which no variable value can change.
+const DEFINITE_FINDING_CODES: [&str; 7] = [
+    "no-effect",
     "unknown-key",
     "unknown-option",
     "unknown-namespace",
@@ -20,7 +21,7 @@ pub fn depends_on_node_values(
     code: &str,
     is_filled_in: &dyn Fn(&str) -> bool,
 ) -> bool {
-    if NAME_FINDING_CODES.contains(&code) {
+    if DEFINITE_FINDING_CODES.contains(&code) {
         return false;
     }
     let is_unresolved = |value: &Value| value.as_str().is_some_and(is_filled_in);

@@ -37,7 +37,7 @@ impl SyntaxVersion {
         Self::from_number(number)
     }
 
-    /// The syntax that a KrakenD release such as `3.0.5` or `2.13.8-ee` reads. Unnumbered builds count as KrakenD 2.
+    /// The syntax that a KrakenD release such as `3.0.8` or `2.13.8-ee` reads. Unnumbered builds count as KrakenD 2.
     pub fn from_release(release: &str) -> Self {
         let major = release.trim_start_matches('v').split(['.', '-']).next();
         match major.and_then(|major| major.parse::<u32>().ok()) {

@@ -23,7 +23,7 @@ pub struct TranslationTarget {
 }
 
 impl TranslationTarget {
-    /// The target for a release as `krakend version` prints it, such as `3.0.5` or `3.0.2-ee`.
+    /// The target for a release as `krakend version` prints it, such as `3.0.8` or `3.0.2-ee`.
     pub fn from_release(release: &str) -> Self {
         let syntax = SyntaxVersion::from_release(release);
         let mut words = release.split(|c: char| !c.is_ascii_alphanumeric());
@@ -240,20 +240,18 @@ impl SyntaxTranslator {
     }
 
     fn check_validator(&mut self, options: &Value) {
-        let pairs = options["propagate_claims"].as_array().into_iter().flatten();
-        let propagated: Vec<&str> = pairs.filter_map(|pair| pair[0].as_str()).collect();
-        let is_url = |claim: &str| claim.starts_with("http") && claim.contains('.');
         if self.target.syntax == SyntaxVersion::V4 {
-            for claim in propagated.into_iter().filter(|claim| is_url(claim)) {
-                self.warn(format!(
-                    "KrakenD 3 splits the claim {claim:?} in \"propagate_claims\" at its dots, so its header may be empty"
-                ));
-            }
             return;
         }
+        if !options["www_authenticate"].is_null() {
+            self.warn("KrakenD 2 ignores \"www_authenticate\", and sends no challenge");
+        }
+        let pairs = options["propagate_claims"].as_array().into_iter().flatten();
+        let propagated = pairs.filter_map(|pair| pair[0].as_str());
+        let is_url = |claim: &str| claim.starts_with("http") && claim.contains('.');
         let is_nested = options["roles_key_is_nested"] == true;
         let roles = options["roles_key"].as_str().filter(|_| is_nested);
-        let paths = propagated.into_iter().filter(|claim| !is_url(claim));
+        let paths = propagated.filter(|claim| !is_url(claim));
         for path in paths.chain(roles).chain(options["scopes_key"].as_str()) {
             let selects_item = |step: &str| step == "*" || step.parse::<usize>().is_ok();
             if path.contains('.') && path.split('.').skip(1).any(selects_item) {
@@ -291,7 +289,7 @@ mod tests {
                 json!({"Version": version, "extra_config": {name: {}}, "endpoints": [owner], "async_agent": owner})
             };
             for version in [json!(3), json!("3"), json!(4)] {
-                let result = translated(with(version, long), "3.0.5-ee");
+                let result = translated(with(version, long), "3.0.8-ee");
                 assert_eq!(result, Ok(with(json!(4), short)));
             }
         }
@@ -301,7 +299,7 @@ mod tests {
     fn the_short_name_wins_a_collision() {
         let both = json!({LONG_VALIDATOR: {"alg": "long"}, "auth/validator": {"alg": "short"}});
         let expected = document(4, json!({"auth/validator": {"alg": "short"}}));
-        assert_eq!(translated(document(3, both), "3.0.5"), Ok(expected));
+        assert_eq!(translated(document(3, both), "3.0.8"), Ok(expected));
     }
 
     #[test]
@@ -319,14 +317,14 @@ mod tests {
         }
         let ignored = json!({"proxy": {"strategy": "parallel", "sequential": true}});
         let expected = document(4, json!({"proxy": {"sequential": true}}));
-        assert_eq!(translated(document(3, ignored), "3.0.5"), Ok(expected));
+        assert_eq!(translated(document(3, ignored), "3.0.8"), Ok(expected));
     }
 
     #[test]
     fn features_that_the_target_lacks_are_refused_with_their_location() {
         let plugin = json!({"github.com/devopsfaith/krakend/proxy/plugin": {"name": ["auth"]}});
         for version in [3, 4] {
-            let error = translated(document(version, plugin.clone()), "3.0.5").expect_err("CE");
+            let error = translated(document(version, plugin.clone()), "3.0.8").expect_err("CE");
             let expected = "endpoint GET /a: \"plugin/req-resp-modifier\" needs a Go plugin";
             assert!(error.to_string().starts_with(expected), "{error}");
         }
@@ -337,17 +335,16 @@ mod tests {
         ] {
             let document = document(4, json!({"auth/validator": options}));
             assert!(translated(document.clone(), "2.13.8").is_err());
-            assert!(translated(document, "3.0.5").is_ok());
+            assert!(translated(document, "3.0.8").is_ok());
         }
     }
 
     #[test]
     fn losses_that_leave_nothing_open_are_warnings() {
-        let claims = json!({"propagate_claims": [["https://a.test/tenant", "X-Tenant"]]});
-        let mut document = document(3, json!({"auth/validator": claims}));
+        let mut document = document(3, json!({}));
         document["plugin"] = json!({"folder": "plugins"});
         document["extra_config"] = json!({"telemetry/opencensus": {}});
         let translation = translate(&mut document, TranslationTarget::from_release("3.0.0"));
-        assert_eq!(translation.expect("translated").warnings.len(), 3);
+        assert_eq!(translation.expect("translated").warnings.len(), 2);
     }
 }

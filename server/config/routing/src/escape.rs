@@ -167,6 +167,13 @@ pub fn push_path(out: &mut String, path: &str) {
     });
 }
 
+/// Percent-encodes a decoded value so that it stays one segment of a path, and appends it.
+pub fn push_segment(out: &mut String, value: &str) {
+    push_encoded(out, value, |byte| {
+        is_unreserved(byte) || b"$&+:=@".contains(&byte)
+    });
+}
+
 /// Encodes a backend's path and query after the parameters have been filled in. As in Go, the path is left alone if nothing in it
 /// needs encoding, and is otherwise re-encoded completely. The query is never re-encoded.
 pub fn encode_target(text: String) -> String {

@@ -22,7 +22,7 @@ pub use pattern_index::RouteIndex;
 pub use route_builder::{BuiltRoute, RouteBuilder};
 pub use router::{RouteEntry, RouteLookup, Router, RoutingOptions};
 pub use syntax::{braced_name, is_name_char, parameters, route_of_path, to_gin_path};
-pub use wildcards::{REST_PARAM, WildcardMatch};
+pub use wildcards::{REST_PARAM, WildcardMatch, has_dot_segment};
 
 /// The path of the endpoint that takes every request that no other one matches.
 pub const CATCH_ALL: &str = "/__catchall";

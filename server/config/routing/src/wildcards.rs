@@ -207,11 +207,11 @@ fn fold_route(route: &str) -> String {
 /// Returns the ways in which a lenient backend may interpret a path: with encoded slashes as separators, and as parts of their
 /// segment. Each result ends in a slash.
 fn fold_path(path: &str) -> Result<Vec<String>, WildcardMiss> {
-    let decoded = fully_decoded(path);
-    let segments = || decoded.split(['/', '\\']);
-    if segments().any(|it| matches!(without_parameters(it).trim(), "." | "..")) {
+    if has_dot_segment(path) {
         return Err(WildcardMiss::DotSegment);
     }
+    let decoded = fully_decoded(path);
+    let segments = || decoded.split(['/', '\\']);
     let mut splits = vec![segments().map(fold_marking_blank).collect::<Vec<_>>()];
     if segments().count() != path.split('/').count() {
         let whole = path
@@ -245,6 +245,16 @@ fn fold_marking_blank(segment: &str) -> String {
 fn join_segments(segments: impl Iterator<Item = String>) -> String {
     let filled = segments.filter(|it| !it.is_empty());
     filled.fold("/".to_owned(), |path, segment| path + &segment + "/")
+}
+
+/// Whether some backend reads a segment of this path as `.` or `..`, as with `..;` or `..%2f`.
+pub fn has_dot_segment(path: &str) -> bool {
+    if !path.contains(['.', '%']) {
+        return false;
+    }
+    let decoded = fully_decoded(path);
+    let mut segments = decoded.split(['/', '\\']);
+    segments.any(|segment| matches!(without_parameters(segment).trim(), "." | ".."))
 }
 
 fn fully_decoded(text: &str) -> Cow<'_, str> {

@@ -1,17 +1,19 @@
 //! The rules about key, token, password and address checks that involve more than one namespace.
 
 use http::header::CONTENT_TYPE;
-use krakend_document::short_namespace;
+use krakend_document::{is_access_check, short_namespace};
+use serde_json::Value;
 
 use super::extra::report_all;
 use super::linter::{ConfigLinter, ConfigObject};
 use super::response_filters::namespace;
 use crate::config::model::{AllowList, BackendConfig, EndpointConfig, ExtraConfig, ServiceConfig};
+use crate::config::{AffectedGateways, is_zero_value};
 use crate::features::auth::alternatives::{self, AuthAlternatives};
 use crate::features::auth::basic::{self, BasicAuthOptions};
 use crate::features::auth::forward;
 use crate::features::security::ip_filter;
-use crate::features::{ConfigLevel, Diagnostics};
+use crate::features::{API_KEYS_NAMESPACE, ConfigLevel, Diagnostics};
 
 pub fn check_endpoint(linter: &mut ConfigLinter, endpoint: &ConfigObject<'_>, extra: &ExtraConfig) {
     if let Some((pointer, _)) = namespace(endpoint, alternatives::NAMESPACE) {
@@ -19,6 +21,22 @@ pub fn check_endpoint(linter: &mut ConfigLinter, endpoint: &ConfigObject<'_>, ex
         AuthAlternatives::of(extra).check_endpoint(extra, &mut diagnostics);
         report_all(linter, &pointer, diagnostics);
     }
+}
+
+/// Whether these namespaces admit only certain callers. A rule counts if it reads the request's headers,
+/// and a script if it can reject a request, because a shared cache would bypass those too.
+pub fn is_restricted(extra: &ExtraConfig, level: ConfigLevel) -> bool {
+    let mentions = |text: &Value, name| text.as_str().is_some_and(|text| text.contains(name));
+    extra.0.iter().any(|(name, options)| match *name {
+        "validation/cel" => {
+            let mut rules = options.as_array().into_iter().flatten();
+            rules.any(|rule| mentions(&rule["check_expr"], "req_headers"))
+        }
+        name if name.starts_with("modifier/lua") => mentions(&options["pre"], "custom_error"),
+        // The service only lists keys and users, and tunes the cache of key sets.
+        name if level == ConfigLevel::Service && name.starts_with("auth/") => false,
+        name => is_access_check(name, options),
+    })
 }
 
 /// Lets the headers of an authentication service through to the backends.
@@ -46,7 +64,7 @@ pub fn allow_identity_headers(endpoint: &EndpointConfig, backend: &mut BackendCo
     }
 }
 
-/// Checks that the endpoints with `auth/basic` have users, and that the service's users are used.
+/// Checks that the endpoints with `auth/basic` have users, and that the service's users and keys are used.
 pub fn check_service(linter: &mut ConfigLinter, root: &ConfigObject<'_>, config: &ServiceConfig) {
     let mut is_used = false;
     for endpoint in root.objects("endpoints") {
@@ -64,6 +82,14 @@ pub fn check_service(linter: &mut ConfigLinter, root: &ConfigObject<'_>, config:
     if !is_used && let Some((pointer, _)) = namespace(root, basic::NAMESPACE) {
         let message = r#"in the service, "auth/basic" only lists users and checks none; add "auth/basic": {} to each endpoint"#;
         linter.warn_dropped_protection("bad-option", pointer, message);
+    }
+    let mut endpoints = config.endpoints.iter();
+    if let Some((pointer, options)) = namespace(root, API_KEYS_NAMESPACE)
+        && !is_zero_value(&options["keys"])
+        && !endpoints.any(|endpoint| endpoint.extra.get(API_KEYS_NAMESPACE).is_some())
+    {
+        let message = r#"in the service, "auth/api-keys" only lists keys and checks none; add "auth/api-keys": {} to each endpoint"#;
+        linter.warn_no_effect(pointer, message);
     }
 }
 
@@ -96,7 +122,12 @@ pub fn read_ip_filter_plugin(
     }
     report_all(linter, &pointer, diagnostics);
     let message = "the plugin ip-filter comes with the Enterprise edition of KrakenD, and KrakenD CE lacks it";
-    linter.needs_embedded("enterprise-namespace", pointer, message.into());
+    linter.report_no_effect(
+        AffectedGateways::CommunityEdition,
+        "enterprise-namespace",
+        pointer,
+        message.into(),
+    );
     layers
         .0
         .push((ip_filter::NAMESPACE, plugin.options.clone()));

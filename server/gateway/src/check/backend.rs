@@ -14,6 +14,7 @@ use crate::config::model::{
     OutputEncoding,
 };
 use crate::config::schema::BACKEND;
+use crate::config::{AffectedGateways, UrlPatternPart};
 use crate::features::ConfigLevel;
 use crate::features::proxy::sequential;
 
@@ -137,6 +138,31 @@ fn read_discovery(
     })
 }
 
+/// The proxy in front of a KrakenD checks a client's parameters, but cannot see these.
+fn check_unseen_parameters(
+    linter: &mut ConfigLinter,
+    object: &ConfigObject<'_>,
+    pattern: &UrlPattern,
+) {
+    let is_from_response = |name: &str| {
+        let rest = name.strip_prefix("resp");
+        rest.is_some_and(|rest| rest.starts_with(|first: char| first.is_ascii_digit()))
+    };
+    let unseen = pattern.parts.iter().find_map(|part| match part {
+        UrlPatternPart::Path(name) if name.starts_with("JWT.") || is_from_response(name) => {
+            Some(name)
+        }
+        _ => None,
+    });
+    if let Some(name) = unseen {
+        let message = format!(
+            "KrakenD before 3.0.8 lets a `..` in {{{name}}} lead to any other path of the backend"
+        );
+        let pointer = object.pointer_to("url_pattern");
+        linter.report_no_effect(AffectedGateways::OldKrakend, "bad-path", pointer, message);
+    }
+}
+
 fn read_url_pattern(
     linter: &mut ConfigLinter,
     object: &ConfigObject<'_>,
@@ -147,6 +173,7 @@ fn read_url_pattern(
     let pattern = format!("/{}", raw.strip_prefix('/').unwrap_or(&raw));
     let compiled = UrlPattern::compile(&pattern);
     let known = parameters(&endpoint.endpoint, inherited.parameters_anywhere);
+    check_unseen_parameters(linter, object, &compiled);
     for name in compiled.parameters() {
         if name.starts_with("JWT.") {
             if endpoint.extra.get("auth/validator").is_none() {

@@ -5,6 +5,7 @@ use http::header::AUTHORIZATION;
 use serde_json::Value;
 
 use super::linter::{ConfigLinter, ConfigObject};
+use super::protections::FindingScope;
 use super::response_filters::namespace;
 use crate::config::model::ServiceConfig;
 use crate::features::qos::ratelimit::{shared, tiered};
@@ -14,7 +15,10 @@ use crate::features::{API_KEYS_NAMESPACE, ServiceAuthentication};
 type ClientLimit<'v> = (String, &'v Value);
 
 /// The per-client limits in these namespaces, and in the tiers.
-fn client_limits<'v>(object: &ConfigObject<'v>, namespaces: &[&str]) -> Vec<ClientLimit<'v>> {
+pub(super) fn client_limits<'v>(
+    object: &ConfigObject<'v>,
+    namespaces: &[&str],
+) -> Vec<ClientLimit<'v>> {
     let mut limits: Vec<_> = namespaces
         .iter()
         .filter_map(|it| namespace(object, it))
@@ -36,7 +40,7 @@ fn client_limits<'v>(object: &ConfigObject<'v>, namespaces: &[&str]) -> Vec<Clie
     limits
 }
 
-fn strategy(options: &Value) -> String {
+pub(super) fn strategy(options: &Value) -> String {
     options["strategy"]
         .as_str()
         .unwrap_or_default()
@@ -63,14 +67,6 @@ pub fn check_endpoint(linter: &mut ConfigLinter, endpoint: &ConfigObject<'_>, pa
     }
 }
 
-/// Whether a limit goes by a header to which proxies append, so that it keeps what the client has sent.
-fn is_address_header(options: &Value) -> bool {
-    let key = options["key"].as_str().unwrap_or_default();
-    ["X-Forwarded-For", "Forwarded"]
-        .iter()
-        .any(|it| key.eq_ignore_ascii_case(it))
-}
-
 /// Whether a limit goes by a header for credentials, and an endpoint reads them from another header or from the query.
 fn misses_credentials(options: &Value, config: &ServiceConfig) -> bool {
     let header = options["key"]
@@ -84,7 +80,7 @@ fn misses_credentials(options: &Value, config: &ServiceConfig) -> bool {
         && (!auth.key_redactor.is_empty() || used.any(|it| *it != header))
 }
 
-/// Checks the shared and tiered limits against the proxies that the service trusts, and the headers that its checks set.
+/// Checks the shared and tiered limits against the headers that the service's checks set.
 pub fn check_service(linter: &mut ConfigLinter, root: &ConfigObject<'_>, config: &ServiceConfig) {
     let mut auth = None;
     for object in std::iter::once(root.clone()).chain(root.objects("endpoints")) {
@@ -93,14 +89,8 @@ pub fn check_service(linter: &mut ConfigLinter, root: &ConfigObject<'_>, config:
             &[shared::SERVICE_NAMESPACE, shared::ENDPOINT_NAMESPACE],
         ) {
             let message = match strategy(options).as_str() {
-                "ip" | "" if !config.router.client_ip.has_trusted_proxies() => {
-                    "no proxy is trusted, so this limit goes by the connection's address, and all clients behind a load balancer share it; list the balancers in \"trusted_proxies\" of the service's \"router\""
-                }
                 "param" if object.pointer.is_empty() => {
                     "with the strategy \"param\", every endpoint without this parameter responds with 429; limit the endpoints that have it"
-                }
-                "header" if is_address_header(options) => {
-                    "a client can send this header itself, and gets a new bucket with each value; use the strategy \"ip\", and list the balancers in \"trusted_proxies\" of the service's \"router\""
                 }
                 "header"
                     if !pointer.contains("/tiers/")
@@ -122,12 +112,35 @@ pub fn check_service(linter: &mut ConfigLinter, root: &ConfigObject<'_>, config:
             continue;
         };
         if !auth.is_identity_header(&header) {
-            let message = "no key or token check sets this header, so a client can choose its tier unless a proxy overwrites it; name it in \"propagate_role\" or \"propagate_claims\"";
-            linter.warn_if_embedded("option", format!("{pointer}/tier_key"), message);
+            report_chosen_tier(linter, &object, &pointer, options);
         } else if auth.api_keys.role_header == Some(header) {
             check_roles(linter, &object);
         }
     }
+}
+
+/// Reports tiers whose header the client can set. Without a tier for all others, it can avoid every limit.
+fn report_chosen_tier(
+    linter: &mut ConfigLinter,
+    owner: &ConfigObject<'_>,
+    pointer: &str,
+    options: &Value,
+) {
+    const CAUSE: &str = "no key or token check sets this header, so a client can choose its tier unless a proxy overwrites it; name it in \"propagate_role\" or \"propagate_claims\"";
+    let pointer = format!("{pointer}/tier_key");
+    let mut tiers = options["tiers"].as_array().into_iter().flatten();
+    if tiers.any(|tier| tier["tier_value_as"] == "*") {
+        return linter.warn_if_embedded("option", pointer, CAUSE);
+    }
+    let scope = if owner.pointer.is_empty() {
+        FindingScope::service()
+    } else {
+        FindingScope::endpoint(owner)
+    };
+    let message = format!(
+        "a request that matches no tier is not limited, and {CAUSE}, or end with a tier that has \"tier_value_as\": \"*\""
+    );
+    linter.with_scope(scope, |linter| linter.warn_no_effect(pointer, &message));
 }
 
 /// Reports the endpoints under these tiers by role on which all keys have the same role.
@@ -171,15 +184,6 @@ mod tests {
                 json!({"auth/api-keys": {"strategy": strategy}}),
             );
             assert_eq!(report.contains("from elsewhere"), is_reported, "{report}");
-        }
-    }
-
-    #[test]
-    fn a_limit_by_the_text_of_a_forwarding_header_gets_a_warning() {
-        for (key, is_reported) in [("x-forwarded-for", true), ("X-Tenant", false)] {
-            let limit = json!({"client_max_rate": 5, "strategy": "header", "key": key});
-            let report = report(json!({}), json!({"qos/ratelimit/router/redis": limit}));
-            assert_eq!(report.contains("send this header"), is_reported, "{report}");
         }
     }
 

@@ -8,8 +8,10 @@ use super::paths::{EndpointPathProblem, path_problem};
 use super::service::ServiceDefaults;
 use super::severity_rules::FindingMessage;
 use super::{
-    access_checks, backend, client_limits, extra, response_filters, token_rules, websocket,
+    access_checks, backend, client_limits, extra, response_filters, rule_inputs, token_rules,
+    websocket,
 };
+use crate::config::AffectedGateways;
 use crate::config::model::{
     AllowList, BackendEncoding, CATCH_ALL, EndpointConfig, OUTPUT_ENCODINGS, OutputEncoding,
 };
@@ -54,6 +56,9 @@ pub fn read(
         cache_ttl: linter
             .duration(object, "cache_ttl")
             .unwrap_or(inherited.cache_ttl),
+        is_restricted: inherited.is_restricted
+            || access_checks::is_restricted(&extra, ConfigLevel::Endpoint),
+        is_closed: false,
         concurrent_calls,
         output_encoding,
         input_headers: read_allow_list(object, "input_headers"),
@@ -79,7 +84,17 @@ pub fn read(
     websocket::adapt_endpoint(linter, object, &mut endpoint);
     access_checks::forward_identity_headers(&mut endpoint);
     read_backends(linter, object, inherited, &mut endpoint);
+    let mut backends = endpoint.backends.iter();
+    endpoint.is_restricted |=
+        backends.any(|backend| access_checks::is_restricted(&backend.extra, ConfigLevel::Backend));
     response_filters::check_endpoint(linter, object, &endpoint);
+    rule_inputs::check(linter, object, &endpoint);
+    for backend in object.objects("backend") {
+        let scope = linter.scope.backend(&backend);
+        linter.with_scope(scope, |linter| {
+            rule_inputs::check(linter, &backend, &endpoint)
+        });
+    }
     is_routed.then_some(endpoint)
 }
 
@@ -106,7 +121,7 @@ fn check_signer(linter: &mut ConfigLinter, object: &ConfigObject<'_>) {
     for name in ["qos/ratelimit/router", "modifier/lua-endpoint"] {
         if let Some((pointer, _)) = response_filters::namespace(object, name) {
             let message = format!("KrakenD skips {name:?} in an endpoint with \"auth/signer\"");
-            linter.needs_embedded("ignored-key", pointer, message.into());
+            linter.report_no_effect(AffectedGateways::Krakend, "ignored-key", pointer, message);
         }
     }
 }

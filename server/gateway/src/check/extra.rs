@@ -148,6 +148,9 @@ fn report(linter: &mut ConfigLinter, pointer: String, diagnostic: Diagnostic) {
         DiagnosticSeverity::NeedsEmbedded => {
             linter.needs_embedded("doubtful-option", pointer, message.into())
         }
+        DiagnosticSeverity::NoEffect(affected) => {
+            linter.report_no_effect(affected, "doubtful-option", pointer, message)
+        }
         DiagnosticSeverity::MissingFile => linter.warn_at_value("missing-file", pointer, message),
     }
 }

@@ -76,6 +76,7 @@ fn report(linter: &mut ConfigLinter, base: &str, diagnostics: Diagnostics) {
             | DiagnosticSeverity::Suspicious
             | DiagnosticSeverity::Warning
             | DiagnosticSeverity::UnknownOption
+            | DiagnosticSeverity::NoEffect(_)
             | DiagnosticSeverity::NeedsEmbedded => {
                 linter.warn_at_value("bad-file", pointer, diagnostic.message)
             }

@@ -6,6 +6,7 @@ use krakend_redact::{placeholder, redact_text};
 
 use super::{
     positions::PositionIndex,
+    protection_gaps::ProtectionGap,
     report::{ConfigReport, Finding, FindingGroup, FindingSeverity},
 };
 
@@ -124,12 +125,16 @@ impl FindingCollector {
         !self.errors.occurrences.is_empty()
     }
 
-    /// The identities of all dropped protections.
-    pub fn into_dropped_protections(self) -> BTreeSet<String> {
-        let all_pending = self.dropped_protections.into_iter();
-        all_pending
-            .filter_map(|pending| pending.protection)
-            .collect()
+    /// All dropped protections, without their values.
+    pub fn into_protection_gaps(self) -> Vec<ProtectionGap> {
+        let to_gap = |pending: PendingFinding| ProtectionGap {
+            subject: pending.protection.unwrap_or_default(),
+            code: pending.code,
+            pointer: pending.location.pointer,
+            message: pending.message,
+            written: serde_json::Value::Null,
+        };
+        self.dropped_protections.into_iter().map(to_gap).collect()
     }
 
     /// Builds the report: resolves each finding's line and column, and sorts by position.

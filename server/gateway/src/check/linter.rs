@@ -9,10 +9,12 @@ use serde_json::{Map, Value};
 use super::accepted_findings::AcceptedFindings;
 use super::findings::FindingCollector;
 use super::protections::{self, FindingScope};
-use super::report::{CheckStrictness, ConfigReport};
+use super::report::{CheckStrictness, CheckTarget, ConfigReport};
 use super::{namespaces, old_names, tls_keys};
 use crate::config::schema::{KeySupportLevel, SectionSchema};
-use crate::config::{did_you_mean, is_zero_value, parse_duration, parse_nanoseconds};
+use crate::config::{
+    ServingGateways, did_you_mean, is_zero_value, parse_duration, parse_nanoseconds,
+};
 use crate::features::enterprise_only;
 
 /// Limit on the number of names for which a spelling suggestion is computed, because that is the slowest part of a check.
@@ -21,6 +23,7 @@ const MAX_SUGGESTION_LOOKUPS: usize = 500;
 /// The state of one pass over a document, including the findings so far.
 pub struct ConfigLinter {
     pub(super) strictness: CheckStrictness,
+    pub(super) gateways: ServingGateways,
     pub(super) findings: FindingCollector,
     pub(super) accepted: AcceptedFindings,
     pub(super) syntax: SyntaxVersion,
@@ -110,9 +113,14 @@ impl<'v> ConfigObject<'v> {
 }
 
 impl ConfigLinter {
-    pub fn new(strictness: CheckStrictness) -> Self {
+    pub fn new(target: impl Into<CheckTarget>) -> Self {
+        let CheckTarget {
+            strictness,
+            gateways,
+        } = target.into();
         ConfigLinter {
             strictness,
+            gateways,
             findings: FindingCollector::default(),
             accepted: AcceptedFindings::default(),
             syntax: SyntaxVersion::default(),

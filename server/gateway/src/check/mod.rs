@@ -5,6 +5,7 @@
 mod accepted_findings;
 mod access_checks;
 mod backend;
+mod client_addresses;
 mod client_limits;
 mod coerce;
 mod duplicate_parser;
@@ -21,11 +22,13 @@ mod namespaces;
 mod old_names;
 mod paths;
 mod positions;
+mod protection_gaps;
 mod protections;
 mod report;
 mod response_filters;
 mod router;
 mod routes;
+mod rule_inputs;
 mod service;
 mod severity_rules;
 mod source;
@@ -47,11 +50,13 @@ pub use files::check_files;
 pub use ignored_features::{IgnoredFeature, ServingEdition, ignored_features};
 pub use krakend_check::KrakendCheckResult;
 pub use paths::sanitize_host;
-pub use report::{CheckStrictness, ConfigReport, Finding, FindingGroup, FindingSeverity};
+pub use protection_gaps::{ProtectionGap, protection_gaps};
+pub use protections::NO_EFFECT;
+pub use report::{
+    CheckStrictness, CheckTarget, ConfigReport, Finding, FindingGroup, FindingSeverity,
+};
 pub use router::health_route;
 pub use source::MAX_DOCUMENT_BYTES;
-
-use std::collections::BTreeSet;
 
 use krakend_routing::Router;
 use serde_json::Value;
@@ -66,16 +71,16 @@ pub fn is_root_key(name: &str) -> bool {
 }
 
 /// Returns all errors and warnings for a document. Never fails: an unparsable document is reported as a finding too.
-pub fn check(document: &[u8], strictness: CheckStrictness) -> ConfigReport {
-    match parse(document, strictness) {
+pub fn check(document: &[u8], target: impl Into<CheckTarget>) -> ConfigReport {
+    match parse(document, target) {
         Ok((_, report)) | Err(report) => report,
     }
 }
 
 /// Like [`check`], for a new document. Also returns the parsed JSON, or `None` if the document is rejected. A placeholder instead
 /// of a secret is rejected here, whereas gateways accept one, because they may have been serving it for a long time.
-pub fn check_new(document: &[u8], strictness: CheckStrictness) -> (ConfigReport, Option<Value>) {
-    let (report, value) = check_new_before_krakend(document, strictness);
+pub fn check_new(document: &[u8], target: impl Into<CheckTarget>) -> (ConfigReport, Option<Value>) {
+    let (report, value) = check_new_before_krakend(document, target);
     let value = value.filter(|_| !report.has_errors());
     (report, value)
 }
@@ -84,21 +89,21 @@ pub fn check_new(document: &[u8], strictness: CheckStrictness) -> (ConfigReport,
 /// even if it has errors, unless they make KrakenD's check pointless.
 pub fn check_new_before_krakend(
     document: &[u8],
-    strictness: CheckStrictness,
+    target: impl Into<CheckTarget>,
 ) -> (ConfigReport, Option<Value>) {
     if let Some(report) = check_secret_placeholders(document) {
         return (report, None);
     }
-    let (config, report, value) = analyze(document, strictness);
+    let (config, report, value) = analyze(document, target);
     (report, value.filter(|_| config.is_some()))
 }
 
 /// Parses a document. On success the report holds the warnings; on failure it holds at least one error.
 pub fn parse(
     document: &[u8],
-    strictness: CheckStrictness,
+    target: impl Into<CheckTarget>,
 ) -> Result<(ServiceConfig, ConfigReport), ConfigReport> {
-    match analyze(document, strictness) {
+    match analyze(document, target) {
         (Some(config), report, _) if !report.has_errors() => Ok((config, report)),
         (_, report, _) => Err(report),
     }
@@ -115,15 +120,6 @@ pub(crate) fn read_leniently(document: &[u8]) -> Option<ServiceConfig> {
     read_source(&mut ConfigLinter::new(CheckStrictness::Lenient), &source)
 }
 
-/// The [`Finding::subject`] of every protection in a document that has no effect.
-pub fn dropped_protections(document: &[u8]) -> BTreeSet<String> {
-    let mut linter = ConfigLinter::new(CheckStrictness::Lenient);
-    if let Ok(source) = source::read(document) {
-        read_source(&mut linter, &source);
-    }
-    linter.findings.into_dropped_protections()
-}
-
 /// Describes the features of a document that the embedded gateway has and KrakenD CE lacks, at most 100.
 pub fn embedded_only_features(document: &[u8]) -> Vec<String> {
     let mut linter = ConfigLinter::new(CheckStrictness::Strict);
@@ -137,13 +133,13 @@ pub fn embedded_only_features(document: &[u8]) -> Vec<String> {
 /// is unsupported.
 fn analyze(
     document: &[u8],
-    strictness: CheckStrictness,
+    target: impl Into<CheckTarget>,
 ) -> (Option<ServiceConfig>, ConfigReport, Option<Value>) {
     let source = match source::read(document) {
         Ok(source) => source,
         Err(finding) => return (None, ConfigReport::from_finding(*finding), None),
     };
-    let mut linter = ConfigLinter::new(strictness);
+    let mut linter = ConfigLinter::new(target);
     let mut config = read_source(&mut linter, &source);
     if let Some(config) = &mut config {
         config.unsupported = std::mem::take(&mut linter.unsupported);
@@ -174,7 +170,7 @@ fn check_secret_placeholders(document: &[u8]) -> Option<ConfigReport> {
     };
     let mut linter = ConfigLinter::new(CheckStrictness::Strict);
     for pointer in krakend_redact::find_placeholders(&value) {
-        let message = "this is a placeholder for a hidden secret; enter the secret, or start from `config export` (needs the operator role)".to_owned();
+        let message = "this is a placeholder for a hidden secret; enter the secret, or start from `config export`, as an operator or for your team".to_owned();
         linter.error("hidden-secret", pointer, message);
     }
     Some(linter.into_report(text)).filter(ConfigReport::has_errors)

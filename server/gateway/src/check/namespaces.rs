@@ -14,8 +14,9 @@ use serde_json::Value;
 
 use super::linter::{ConfigLinter, ConfigObject, is_comment};
 use super::{old_names, protections, synonyms, tls_keys};
-use crate::config::{did_you_mean, is_zero_value};
+use crate::config::{AffectedGateways, did_you_mean, is_zero_value};
 use crate::features::ignored_by_community_edition;
+use crate::features::proxy::{self, flatmap};
 
 const PLUGIN_ADVICE: &str = "it names a Go plugin, which only KrakenD loads. Use what is built in: \"krakend-node/forward-auth\" to ask an authentication service, \"auth/api-keys\", \"auth/basic\", \"krakend-node/ip-filter\", \"no_redirect\" in \"backend/http/client\", or Lua (/docs/guides/replace-plugins). Or run this fleet on KrakenD (nodes use it once it is installed)";
 
@@ -177,7 +178,13 @@ pub fn check_unhandled_namespace(
             "KrakenD ignores the namespace {name:?} of {level}, so {} there; move it to {levels}",
             consequence_of_ignoring(short)
         );
-        warn_ignored(linter, code, pointer, short, message);
+        if restricts_hosts(short, &extra.map[name]) {
+            linter.warn_no_effect(pointer, &message);
+        } else if is_enterprise(short) && NamespaceEffect::of(short) == NamespaceEffect::Traffic {
+            linter.unsupported_or_warn(code, pointer, message);
+        } else {
+            warn_ignored(linter, code, pointer, short, message);
+        }
     } else if is_community(short) {
         let advice = if short.starts_with("plugin/") {
             PLUGIN_ADVICE
@@ -195,10 +202,22 @@ pub fn check_unhandled_namespace(
         );
         if NamespaceEffect::of(short) == NamespaceEffect::Passive {
             linter.warn("enterprise-namespace", pointer, message);
+        } else if is_protection(short)
+            && linter.gateways.has_community_edition
+            && linter.is_lenient()
+        {
+            linter.warn_no_effect(
+                pointer,
+                &format!("{message}; run this fleet on KrakenD Enterprise"),
+            );
         } else {
             let message = format!("{message}; run this fleet on KrakenD Enterprise");
             linter.unsupported_or_warn("enterprise-namespace", pointer, message);
         }
+    } else if let Some(place) = place_of_filter(extra, name) {
+        let message =
+            format!("KrakenD ignores {name:?} here, so nothing is filtered; write {place}");
+        linter.warn_no_effect(pointer, &message);
     } else if !synonyms::check_namespace(linter, "unknown-namespace", extra, name)
         && !tls_keys::check_ignored(linter, "unknown-namespace", extra, name)
     {
@@ -216,12 +235,49 @@ pub fn check_unhandled_namespace(
     protections::check_nested(linter, "unknown-namespace", extra, name);
 }
 
+/// Where a field filter belongs, if the unknown namespace `name` is one.
+fn place_of_filter(extra: &ConfigObject<'_>, name: &str) -> Option<String> {
+    if let Some(filter) = protections::ignored_field_filter(extra, name) {
+        return Some(format!("{filter:?} in the backend itself"));
+    }
+    let mut operations = extra.map[name].as_array()?.iter();
+    (name == flatmap::NAME && operations.any(flatmap::is_deletion))
+        .then(|| format!("it inside {:?}", proxy::NAMESPACE))
+}
+
+/// Whether these are options of `security/http` that reject requests. Its others instruct browsers.
+fn restricts_hosts(short: &str, options: &Value) -> bool {
+    let is_set = |option| !is_zero_value(&options[option]);
+    NamespaceEffect::of(short) == NamespaceEffect::HostPolicy
+        && (is_set("allowed_hosts") || is_set("ssl_redirect"))
+}
+
 /// Warns of a namespace that the engine has and KrakenD CE ignores. Every fleet is warned of a limit, because a change of engine
 /// would drop it unnoticed.
 pub fn check_edition(linter: &mut ConfigLinter, extra: &ConfigObject<'_>, name: &str, short: &str) {
+    // The service's keys and users protect nothing by themselves.
+    let is_declaration = linter.scope.is_service() && short.starts_with("auth/");
+    let protects = is_protection(short) && !is_declaration;
     if edition_of(short) == Some(Edition::Embedded) {
         let message = format!("every edition of KrakenD ignores {name:?}");
-        linter.needs_embedded("unknown-namespace", extra.pointer_to(name), message.into());
+        let pointer = extra.pointer_to(name);
+        if protects {
+            linter.report_no_effect(
+                AffectedGateways::Krakend,
+                "unknown-namespace",
+                pointer,
+                message,
+            );
+        } else {
+            linter.needs_embedded("unknown-namespace", pointer, message.into());
+        }
+    } else if is_enterprise(short) && protects && linter.gateways.has_community_edition {
+        linter.report_no_effect(
+            AffectedGateways::CommunityEdition,
+            "enterprise-namespace",
+            extra.pointer_to(name),
+            ignored_by_community_edition(name),
+        );
     } else if is_enterprise(short) && !is_local_limit(short) {
         let message = ignored_by_community_edition(name);
         linter.needs_embedded(

@@ -12,7 +12,10 @@ use super::findings::FindingLocation;
 use super::linter::{ConfigLinter, ConfigObject};
 use super::namespaces::{is_known, is_protection};
 use super::old_names;
-use crate::config::{did_you_mean, is_zero_value};
+use super::response_filters::namespace;
+use crate::config::{AffectedGateways, did_you_mean, is_zero_value};
+
+pub const NO_EFFECT: &str = "no-effect";
 
 /// Every finding repeats the name of its scope, so longer names are cut and get a digest.
 const MAX_SCOPE_CHARS: usize = 200;
@@ -24,6 +27,8 @@ pub struct FindingScope {
     name: String,
     /// The length of the scope's JSON pointer.
     pointer_length: usize,
+    /// A digest of each CEL rule, so that accepting one accepts no other.
+    rule_digests: Vec<String>,
 }
 
 impl FindingScope {
@@ -31,6 +36,7 @@ impl FindingScope {
         FindingScope {
             name: "the service".to_owned(),
             pointer_length: 0,
+            rule_digests: Vec::new(),
         }
     }
 
@@ -65,8 +71,14 @@ impl FindingScope {
             name.push('…');
             name.push_str(&hex::encode(digest));
         }
+        let rules = namespace(object, "validation/cel").and_then(|(_, rules)| rules.as_array());
+        let rule_digests = rules.into_iter().flatten().map(|rule| {
+            let source = rule["check_expr"].as_str().unwrap_or_default();
+            hex::encode(&Md5::digest(source)[..4])
+        });
         FindingScope {
             name,
+            rule_digests: rule_digests.collect(),
             pointer_length: object.pointer.len(),
         }
     }
@@ -80,7 +92,16 @@ impl FindingScope {
         let names: Vec<_> = names
             .map(|name| short_namespace(&name).to_owned())
             .collect();
-        format!("{}: {}", self.name, names.join("."))
+        let subject = format!("{}: {}", self.name, names.join("."));
+        match self.rule_digest(relative) {
+            Some(digest) => format!("{subject} #{digest}"),
+            None => subject,
+        }
+    }
+
+    fn rule_digest(&self, pointer: &str) -> Option<&String> {
+        let (_, index) = pointer.strip_suffix("/check_expr")?.rsplit_once('/')?;
+        self.rule_digests.get(index.parse::<usize>().ok()?)
     }
 }
 
@@ -106,6 +127,34 @@ impl ConfigLinter {
         };
         self.findings
             .add_dropped_protection(code, location, subject, &message);
+    }
+
+    /// Like [`Self::warn_dropped_protection`], for a finding that no value of a node can change.
+    pub fn warn_no_effect(&mut self, pointer: String, message: &str) {
+        self.warn_dropped_protection(NO_EFFECT, pointer, message);
+    }
+
+    /// Reports a protection that has no effect on the `affected` gateways. Where none of them is known
+    /// to serve the document, it is at most a warning with `code`.
+    pub fn report_no_effect(
+        &mut self,
+        affected: AffectedGateways,
+        code: &'static str,
+        pointer: String,
+        behavior: String,
+    ) {
+        let remedy = match affected {
+            AffectedGateways::All => return self.warn_no_effect(pointer, &behavior),
+            AffectedGateways::OldKrakend if !self.gateways.include(affected) => return,
+            _ if !self.gateways.include(affected) => {
+                return self.needs_embedded(code, pointer, behavior.into());
+            }
+            AffectedGateways::Krakend => "",
+            AffectedGateways::CommunityEdition => ", and on KrakenD Enterprise",
+            AffectedGateways::OldKrakend => ", and from KrakenD 3.0.8",
+        };
+        let message = format!("{behavior}; it holds on the embedded gateway{remedy}");
+        self.warn_no_effect(pointer, &message);
     }
 
     /// Runs `read` with findings attributed to `scope`.

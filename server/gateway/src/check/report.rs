@@ -3,6 +3,7 @@
 use std::fmt;
 
 use super::positions::PositionIndex;
+use crate::config::ServingGateways;
 
 /// How strictly a document is checked, which depends on the gateways that will serve it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,6 +14,22 @@ pub enum CheckStrictness {
     Mixed,
     /// For a fleet of real KrakenDs, whose own check decides: limitations of the embedded engine are at most warnings.
     Lenient,
+}
+
+/// The gateways that a document is checked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CheckTarget {
+    pub strictness: CheckStrictness,
+    pub gateways: ServingGateways,
+}
+
+impl From<CheckStrictness> for CheckTarget {
+    fn from(strictness: CheckStrictness) -> Self {
+        Self {
+            strictness,
+            gateways: ServingGateways::default(),
+        }
+    }
 }
 
 /// The severity of a [`Finding`].

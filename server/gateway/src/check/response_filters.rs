@@ -6,6 +6,7 @@ use serde_json::Value;
 use super::linter::{ConfigLinter, ConfigObject};
 use super::namespaces::is_overridden;
 use crate::config::model::{EndpointConfig, OutputEncoding};
+use crate::config::{AffectedGateways, is_zero_value};
 use crate::features::proxy::{self, flatmap};
 use crate::features::validation::cel;
 
@@ -83,15 +84,18 @@ fn check_denied_names(linter: &mut ConfigLinter, backend: &ConfigObject<'_>, den
     let is_unseen = |field: &&String| {
         let first = field.split('.').next().unwrap_or_default();
         let mut parents = parents.iter().flatten();
-        field.split('.').any(|segment| segment == "*")
+        field
+            .split('.')
+            .any(|segment| ["*", "$", "0"].contains(&segment))
+            || field.contains(['[', ','])
             || parents.any(|parent| field.starts_with(&format!("{parent}.")))
             || mapping.is_some_and(|names| names.values().any(|name| name == first))
     };
     if let Some(field) = denied.iter().find(is_unseen) {
         let message = format!(
-            "\"deny\" probably does not remove {field:?}: it takes the backend's own names below \"target\", before \"mapping\" and \"group\", and no *; for the items of a list, use a flatmap_filter"
+            "\"deny\" does not remove {field:?} as the response shows it: it takes the backend's own names below \"target\", before \"mapping\" and \"group\", and no * or index; for the items of a list, use a flatmap_filter"
         );
-        linter.warn(CODE, backend.pointer_to("deny"), message);
+        linter.warn_no_effect(backend.pointer_to("deny"), &message);
     }
 }
 
@@ -117,21 +121,32 @@ pub fn check_endpoint(
 }
 
 /// KrakenD skips an endpoint's filters for a partial response, so they protect nothing while a backend fails.
-fn check_merged_filters(walk: &mut ConfigLinter, object: &ConfigObject<'_>) {
-    let has_item = |list: &Value, is_wanted: fn(&Value) -> bool| {
-        list.as_array().is_some_and(|it| it.iter().any(is_wanted))
-    };
-    let reads_data = |rule: &Value| {
-        rule["check_expr"]
-            .as_str()
-            .is_some_and(|it| it.contains("resp_data"))
-    };
-    let flatmap = namespace(object, proxy::NAMESPACE)
-        .filter(|it| has_item(&it.1[flatmap::NAME], flatmap::is_deletion));
-    let rules = namespace(object, "validation/cel").filter(|it| has_item(it.1, reads_data));
-    for (pointer, _) in flatmap.into_iter().chain(rules) {
-        let message = "if one backend fails, the data of the others is sent without this filter; filter confidential data on its backend";
-        walk.warn(CODE, pointer, message.to_owned());
+fn check_merged_filters(linter: &mut ConfigLinter, object: &ConfigObject<'_>) {
+    let mut filters = Vec::new();
+    if let Some((pointer, options)) = namespace(object, proxy::NAMESPACE) {
+        let mut operations = options[flatmap::NAME].as_array().into_iter().flatten();
+        if operations.any(flatmap::is_deletion) {
+            filters.push(format!("{pointer}/{}", flatmap::NAME));
+        }
+    }
+    if let Some((pointer, options)) = namespace(object, "validation/cel") {
+        for (index, rule) in options.as_array().into_iter().flatten().enumerate() {
+            if rule["check_expr"]
+                .as_str()
+                .is_some_and(cel::is_response_rule)
+            {
+                filters.push(format!("{pointer}/{index}/check_expr"));
+            }
+        }
+    }
+    if let Some((pointer, options)) = namespace(object, "modifier/lua-proxy")
+        && !is_zero_value(&options["post"])
+    {
+        filters.push(format!("{pointer}/post"));
+    }
+    for pointer in filters {
+        let message = "if one backend fails, KrakenD sends the data of the others without this filter; move it to the backends";
+        linter.report_no_effect(AffectedGateways::Krakend, CODE, pointer, message.to_owned());
     }
 }
 

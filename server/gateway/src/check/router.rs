@@ -5,9 +5,9 @@ use serde_json::{Map, Value};
 
 use super::linter::{ConfigLinter, ConfigObject, type_name};
 use crate::config::client_ip::{ClientIpRules, first_invalid_proxy};
-use crate::config::is_zero_value;
 use crate::config::model::{GzipProfile, RouterOptions};
 use crate::config::schema::{ConfigValueType, ERROR_BODY, ROUTER};
+use crate::config::{AffectedGateways, is_zero_value};
 use crate::features::ignored_by_community_edition;
 
 /// KrakenD decodes this option on its own, so its type affects no other option.
@@ -172,7 +172,12 @@ fn read_max_payload(linter: &mut ConfigLinter, router: &ConfigObject<'_>) -> u64
     let bytes = router.map.get("max_payload").and_then(Value::as_f64);
     let bytes = bytes.unwrap_or_default() as u64;
     if bytes > 0 {
-        needs_embedded(linter, router, "max_payload");
+        linter.report_no_effect(
+            AffectedGateways::CommunityEdition,
+            "doubtful-option",
+            router.pointer_to("max_payload"),
+            ignored_by_community_edition("max_payload"),
+        );
     }
     bytes
 }

@@ -1,9 +1,10 @@
 //! Parses the top level of a document, which configures the service.
 
+use std::collections::HashSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use krakend_document::SyntaxVersion;
+use krakend_document::{ConfigLevel, SyntaxVersion, service_access_checks};
 use serde_json::Value;
 
 use super::coerce::coerce_integer;
@@ -15,7 +16,7 @@ use super::{backend, endpoint, exposed_routes, extra, tls_keys, transport};
 use crate::config::model::{EndpointConfig, RouterOptions, ServiceConfig};
 use crate::config::schema::SERVICE;
 use crate::config::tls::server_settings::TlsSettings;
-use crate::config::{parse_duration, route_table};
+use crate::config::{node_members, parse_duration, route_table};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(2);
 const DEFAULT_DNS_CACHE_TTL: Duration = Duration::from_secs(30);
@@ -33,6 +34,8 @@ pub struct ServiceDefaults {
     pub dns_cache_ttl: Duration,
     /// Whether parameters may appear inside a segment (`disable_rest`).
     pub parameters_anywhere: bool,
+    /// Whether the service admits only certain callers, at all of its endpoints.
+    pub is_restricted: bool,
 }
 
 /// Parses the service. Returns `None` if the document is not an object, in which case `linter` holds the errors.
@@ -43,6 +46,7 @@ pub fn read(linter: &mut ConfigLinter, value: &Value) -> Option<ServiceConfig> {
     tls_keys::check_sections(linter, &root);
     let is_secure = check_tls(linter, &root);
     let (mut router, extra) = extra::read_service(linter, &root);
+    router.client_ip = router.client_ip.with_node_setting(root.map);
     router.has_debug = root.boolean("debug_endpoint");
     router.has_echo = root.boolean("echo_endpoint");
     let inherited = ServiceDefaults {
@@ -52,6 +56,8 @@ pub fn read(linter: &mut ConfigLinter, value: &Value) -> Option<ServiceConfig> {
         hosts: backend::read_hosts(linter, &root),
         dns_cache_ttl: dns_cache_ttl(&root).unwrap_or(DEFAULT_DNS_CACHE_TTL),
         parameters_anywhere: root.boolean("disable_rest"),
+        is_restricted: !service_access_checks(value).is_empty()
+            || super::access_checks::is_restricted(&extra, ConfigLevel::Service),
     };
     let (endpoints, pointers) = read_endpoints(linter, &root, &inherited, &router);
     for agent in root.objects("async_agent") {
@@ -77,6 +83,7 @@ pub fn read(linter: &mut ConfigLinter, value: &Value) -> Option<ServiceConfig> {
         unsupported: Vec::new(),
     };
     check_route_table(linter, &config);
+    super::client_addresses::check(linter, &root, &config.router.client_ip);
     super::client_limits::check_service(linter, &root, &config);
     super::access_checks::check_service(linter, &root, &config);
     exposed_routes::check_other_methods(linter, &config, &pointers);
@@ -178,11 +185,14 @@ fn read_endpoints(
         RouteConflictDetector::new(inherited.parameters_anywhere, router.auto_options);
     let mut endpoints = Vec::with_capacity(root.array("endpoints").len());
     let mut pointers = Vec::with_capacity(endpoints.capacity());
+    let closed = root.array(node_members::CLOSED_ENDPOINTS).iter();
+    let closed: HashSet<_> = closed.map(|index| format!("/endpoints/{index}")).collect();
     for object in root.objects("endpoints") {
         let read = |linter: &mut ConfigLinter| endpoint::read(linter, &object, inherited);
-        let Some(endpoint) = linter.with_scope(FindingScope::endpoint(&object), read) else {
+        let Some(mut endpoint) = linter.with_scope(FindingScope::endpoint(&object), read) else {
             continue;
         };
+        endpoint.is_closed = closed.contains(&object.pointer);
         if endpoint.method == "GET" && health_path == Some(&endpoint.endpoint) {
             let message = format!(
                 "{} is the health endpoint; choose another path, or move health_path",

@@ -8,6 +8,7 @@ use crate::config::schema::{ConfigValueType, SERVICE, SectionSchema, TLS};
 use crate::config::{did_you_mean, is_zero_value};
 
 const ENABLE_MTLS: &str = "enable_mtls";
+const CA_CERTS: &str = "ca_certs";
 const DISABLE_SYSTEM_CA_POOL: &str = "disable_system_ca_pool";
 
 /// Parts of the normalized names that other servers give to mutual TLS.
@@ -81,6 +82,13 @@ pub fn check_ignored(
         format!(
             "KrakenD ignores {name:?} here, so every public authority is trusted; write {DISABLE_SYSTEM_CA_POOL:?} in \"tls\" or \"client_tls\""
         )
+    } else if linter.has_mtls && suggestion == Some(CA_CERTS) && !parent.map.contains_key(CA_CERTS)
+    {
+        let message = format!(
+            "KrakenD ignores {name:?} here, so every public authority is trusted; write {CA_CERTS:?} in \"tls\""
+        );
+        linter.warn_no_effect(parent.pointer_to(name), &message);
+        return true;
     } else {
         return false;
     };

@@ -1,9 +1,11 @@
 //! Detects unsubstituted variables and unrendered template actions.
 
+use krakend_document::NamespaceEffect;
 use krakend_redact::push_token;
 use serde_json::Value;
 
-use super::linter::{ConfigLinter, is_comment};
+use super::linter::{ConfigLinter, ConfigObject, is_comment};
+use super::protections::FindingScope;
 
 /// A variable or template action that was left in a string instead of its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +62,7 @@ pub fn variable_at(text: &str) -> Option<UnfilledPlaceholder<'_>> {
 
 /// Warns of every string at or below `pointer` that still holds a template action or a `${NAME}`.
 pub fn check_placeholders(linter: &mut ConfigLinter, value: &Value, pointer: &mut String) {
+    let is_endpoint_list = pointer == "/endpoints";
     let mut descend = |linter: &mut ConfigLinter, token: &str, child: &Value| {
         let length = pointer.len();
         push_token(pointer, token);
@@ -74,19 +77,41 @@ pub fn check_placeholders(linter: &mut ConfigLinter, value: &Value, pointer: &mu
         }
         Value::Array(items) => {
             for (index, child) in items.iter().enumerate() {
-                descend(linter, &index.to_string(), child);
+                let scope = match ConfigObject::new(child, format!("/endpoints/{index}")) {
+                    Some(endpoint) if is_endpoint_list => FindingScope::endpoint(&endpoint),
+                    _ => {
+                        descend(linter, &index.to_string(), child);
+                        continue;
+                    }
+                };
+                linter.with_scope(scope, |linter| descend(linter, &index.to_string(), child));
             }
         }
         Value::String(text) if has_action(text) => {
             let message = "this value holds a template action ({{ … }}), which is served literally unless the gateway has FC_ENABLE=1; set that for `run`, or publish the file's directory with it (`FC_ENABLE=1 config publish DIR`)";
-            linter.warn_at_value("unrendered-template", pointer.clone(), message);
+            report(linter, "unrendered-template", pointer, message);
         }
         // A host with a variable has a finding of its own.
         Value::String(text) if has_braced_variable(text) && !pointer.contains("/host/") => {
             let message = "this value holds a ${NAME}, which is served literally; only the nodes of a fleet fill in references";
-            linter.warn_at_value("unfilled-variable", pointer.clone(), message);
+            report(linter, "unfilled-variable", pointer, message);
         }
         _ => {}
+    }
+}
+
+/// In a check of callers the literal text is a key or a password that anybody can guess.
+fn report(linter: &mut ConfigLinter, code: &'static str, pointer: &str, message: &str) {
+    let namespace = pointer.split_once("/extra_config/").map(|(_, rest)| rest);
+    let namespace = namespace.and_then(|rest| rest.split('/').next());
+    let effect = namespace.map(|name| NamespaceEffect::of(&name.replace("~1", "/")));
+    if matches!(
+        effect,
+        Some(NamespaceEffect::Access | NamespaceEffect::Rule)
+    ) {
+        linter.warn_dropped_protection(code, pointer.to_owned(), message);
+    } else {
+        linter.warn_at_value(code, pointer.to_owned(), message);
     }
 }
 

@@ -9,6 +9,8 @@ use krakend_forwarded::{
 };
 use serde_json::{Map, Value};
 
+use super::node_members;
+
 /// The router options that determine the client's address, interpreted as gin does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientIpRules {
@@ -57,9 +59,30 @@ impl ClientIpRules {
         rules
     }
 
+    /// Takes the node's setting `trusted_proxies` from the document's root, unless the router has its own.
+    #[must_use]
+    pub fn with_node_setting(mut self, root: &Map<String, Value>) -> Self {
+        if self.trusted.is_none() && root.contains_key(node_members::TRUSTED_PROXIES) {
+            let listed = strings(root, node_members::TRUSTED_PROXIES);
+            self.trusted = Some(listed.filter_map(parse_network).collect());
+        }
+        self
+    }
+
+    /// Whether the rules say who may name the client, which may be nobody.
+    pub(crate) fn names_proxies(&self) -> bool {
+        self.has_trusted_proxies() || self.headers.is_empty()
+    }
+
     /// Whether `trusted_proxies` is set. Without it, any client can name its own address.
     pub(crate) fn has_trusted_proxies(&self) -> bool {
         self.trusted.is_some()
+    }
+
+    /// Whether a listed network has every address, so that every client counts as a proxy.
+    pub(crate) fn trusts_everybody(&self) -> bool {
+        let mut networks = self.trusted.iter().flatten();
+        !self.headers.is_empty() && networks.any(|network| network.prefix_len() == 0)
     }
 
     pub(crate) fn is_listed_proxy(&self, peer: SocketAddr) -> bool {
@@ -149,6 +172,30 @@ impl ClientIpRules {
     fn trusts(&self, address: IpAddr) -> bool {
         let networks = self.trusted.as_ref();
         networks.is_none_or(|networks| is_in_networks(address, networks))
+    }
+}
+
+/// The header in which proxies name the client for one rate limit, with the option `key`. KrakenD takes
+/// its first address, which the client can write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AddressHeader {
+    pub name: HeaderName,
+    rules: ClientIpRules,
+}
+
+impl AddressHeader {
+    /// Returns `None` if the rules trust every peer.
+    pub(crate) fn new(name: &HeaderName, rules: &ClientIpRules) -> Option<Self> {
+        rules.has_trusted_proxies().then(|| Self {
+            name: name.clone(),
+            rules: rules.for_limit(Some(name.clone())),
+        })
+    }
+
+    /// Returns `None` if the request lacks the header.
+    pub fn resolve(&self, headers: &HeaderMap, peer: SocketAddr) -> Option<IpAddr> {
+        let is_sent = headers.contains_key(&self.name);
+        is_sent.then(|| self.rules.resolve(headers, peer))
     }
 }
 

@@ -197,6 +197,7 @@ pub static TOKEN_CHECK: SectionSchema = SectionSchema {
         option("scopes_matcher", Text),
         option("secret_url", Text),
         option("shared_cache_duration", Number),
+        option("www_authenticate", Any),
     ],
 };
 

@@ -7,8 +7,10 @@ mod duration;
 pub mod feature_schemas;
 pub mod jws_algorithm;
 pub mod model;
+pub mod node_members;
 mod route_table;
 pub mod schema;
+mod serving_gateways;
 mod suggest;
 pub mod tls;
 pub mod transport_config;
@@ -23,6 +25,7 @@ pub use model::{
     ExtraConfig, GzipProfile, OutputEncoding, ServiceConfig,
 };
 pub use route_table::route_table;
+pub use serving_gateways::{AffectedGateways, ServingGateways};
 pub use suggest::did_you_mean;
 pub use transport_config::{ClientTlsConfig, TransportConfig};
 pub use url_pattern::{UrlPattern, UrlPatternPart, placeholder};

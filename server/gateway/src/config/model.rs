@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use http::HeaderValue;
 use krakend_document::SyntaxVersion;
 use serde_json::Value;
 
@@ -143,6 +144,10 @@ pub struct EndpointConfig {
     pub timeout: Duration,
     /// The lifetime announced in `Cache-Control`. Zero omits the header.
     pub cache_ttl: Duration,
+    /// Whether only certain callers get responses, so that no shared cache may store one.
+    pub is_restricted: bool,
+    /// Whether every request gets 503, because a protection has no effect.
+    pub is_closed: bool,
     /// The number of identical requests sent to each backend at once. The first successful response wins.
     pub concurrent_calls: usize,
     pub output_encoding: OutputEncoding,
@@ -156,6 +161,19 @@ pub struct EndpointConfig {
 impl EndpointConfig {
     pub fn is_catch_all(&self) -> bool {
         self.endpoint == CATCH_ALL
+    }
+
+    /// The `Cache-Control` of a complete response, if the endpoint has a `cache_ttl`.
+    pub fn cache_control(&self) -> Option<HeaderValue> {
+        if self.cache_ttl.is_zero() {
+            return None;
+        }
+        let audience = if self.is_restricted {
+            "private"
+        } else {
+            "public"
+        };
+        HeaderValue::try_from(format!("{audience}, max-age={}", self.cache_ttl.as_secs())).ok()
     }
 
     /// Whether the endpoint behaves like its backend, which only one without an encoding can.

@@ -5,15 +5,16 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
 use http::{Method, StatusCode, Uri};
-use krakend_routing::{REST_PARAM, escape};
+use krakend_routing::escape;
 use tokio::time::timeout_at;
 
+use super::backend_target::BackendTarget;
 use super::backend_upstream;
 use super::call_recorder::BackendCallRecorder;
-use crate::config::{self, AllowList, UrlPattern, UrlPatternPart, placeholder};
+use crate::config::{self, AllowList};
 use crate::exchange::headers::HeaderAllowList;
 use crate::exchange::retryable_request::RetryableRequest;
-use crate::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse, find_param};
+use crate::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse};
 use crate::features::BuildContext;
 use crate::features::failing::RejectAllLayer;
 use crate::upstream::client::BackendCallError;
@@ -27,11 +28,7 @@ pub struct BackendProxy {
     method: Option<Method>,
     input_headers: HeaderAllowList,
     input_query_strings: AllowList,
-    pattern: UrlPattern,
-    /// The path of every request, if the pattern has no parameter.
-    fixed_path: Option<String>,
-    /// Whether the rest of the client's path is appended to the pattern.
-    is_wildcard: bool,
+    target: BackendTarget,
     upstream: BackendUpstream,
     next: NextProxy,
 }
@@ -53,30 +50,18 @@ impl BackendProxy {
             || context.endpoint.is_some_and(|endpoint| {
                 endpoint.passes_through() && endpoint.method == backend.method
             });
-        let pattern = UrlPattern::compile(&backend.url_pattern);
         Arc::new(BackendProxy {
             method: (!forwards_method).then_some(method),
             input_headers: HeaderAllowList::for_backend(&backend.input_headers),
             input_query_strings: backend.input_query_strings.clone(),
-            fixed_path: fixed_path(&pattern),
-            pattern,
-            is_wildcard: context
-                .endpoint
-                .is_some_and(config::EndpointConfig::is_wildcard),
+            target: BackendTarget::new(backend, context.endpoint),
             upstream: backend_upstream::build(backend, context),
             next,
         })
     }
 
     fn prepare(&self, request: &mut ProxyRequest) -> Result<(), BackendCallError> {
-        match &self.fixed_path {
-            Some(path) => request.path.clone_from(path),
-            None => request.path = path(&self.pattern, &request.params, self.is_wildcard)?,
-        }
-        if self.is_wildcard {
-            request.path =
-                append_wildcard_rest(&request.path, request.param(REST_PARAM).unwrap_or_default());
-        }
+        self.target.fill_in(&request.params, &mut request.path)?;
         if let AllowList::Only(names) = &self.input_query_strings {
             request.query.retain(|(name, _)| names.contains(name));
         }
@@ -92,7 +77,7 @@ impl BackendProxy {
         host: &BackendHost,
         request: &ProxyRequest,
     ) -> Result<Uri, http::uri::InvalidUri> {
-        if self.fixed_path.is_some() && !self.is_wildcard && request.query.is_empty() {
+        if self.target.is_fixed() && request.query.is_empty() {
             host.url(|| url(&host.address, request))
         } else {
             url(&host.address, request)
@@ -201,78 +186,6 @@ impl Proxy for BackendProxy {
     }
 }
 
-fn fixed_path(pattern: &UrlPattern) -> Option<String> {
-    if !pattern.is_fixed() {
-        return None;
-    }
-    path(pattern, &[], false).ok()
-}
-
-/// Fills the request's parameters into `pattern`. Returns the path, followed by the pattern's own query.
-fn path(
-    pattern: &UrlPattern,
-    params: &[(String, String)],
-    is_wildcard: bool,
-) -> Result<String, BackendCallError> {
-    let mut path = String::with_capacity(64);
-    for piece in &pattern.parts {
-        match piece {
-            UrlPatternPart::Literal(text) => path.push_str(text),
-            UrlPatternPart::Path(name) | UrlPatternPart::Query(name) => {
-                match find_param(params, name) {
-                    // Keep the placeholder for an empty claim, or the rest of the client's path would take over its segment.
-                    Some("") if is_wildcard && matches!(piece, UrlPatternPart::Path(_)) => {
-                        path.push_str(&placeholder(name))
-                    }
-                    Some(value) => {
-                        push_value(&mut path, value, matches!(piece, UrlPatternPart::Query(_)))?
-                    }
-                    // Keep the placeholder for a missing parameter: a shorter path could address a broader resource.
-                    None => path.push_str(&placeholder(name)),
-                }
-            }
-        }
-    }
-    if path.bytes().any(|byte| byte.is_ascii_control()) {
-        Err(BackendCallError::ControlCharacter)
-    } else {
-        Ok(escape::encode_target(path))
-    }
-}
-
-/// Appends the rest of a wildcard's path, before the pattern's own query.
-fn append_wildcard_rest(target: &str, rest: &str) -> String {
-    // A backend's script or rule about `/admin` must match `/%61dmin` too.
-    let rest = escape::decode_unreserved(rest);
-    let (path, query) = target.split_at(target.find('?').unwrap_or(target.len()));
-    format!("{}/{rest}{query}", path.strip_suffix('/').unwrap_or(path))
-}
-
-/// Appends a parameter's value with delimiters escaped, so that a value from a client, a token or an earlier backend can neither
-/// add a query parameter nor end the path.
-fn push_value(path: &mut String, value: &str, in_query: bool) -> Result<(), BackendCallError> {
-    let is_dot_segment = |segment: &str| {
-        let decoded = escape::decode(segment);
-        matches!(decoded.as_deref().unwrap_or(segment), "." | "..")
-    };
-    if !in_query && value.split('/').any(is_dot_segment) {
-        return Err(BackendCallError::PathTraversal);
-    }
-    let is_delimiter = |c: char| c == '#' || c == if in_query { '&' } else { '?' };
-    let mut rest = value;
-    while let Some(index) = rest.find(is_delimiter) {
-        path.push_str(&rest[..index]);
-        path.push_str(match rest.as_bytes()[index] {
-            b'#' => "%23",
-            b'&' => "%26",
-            _ => "%3F",
-        });
-        rest = &rest[index + 1..];
-    }
-    path.push_str(rest);
-    Ok(())
-}
-
 fn url(host: &str, request: &ProxyRequest) -> Result<Uri, http::uri::InvalidUri> {
     let mut url = String::with_capacity(host.len() + request.path.len() + 32);
     url.push_str(host);
@@ -286,25 +199,4 @@ fn url(host: &str, request: &ProxyRequest) -> Result<Uri, http::uri::InvalidUri>
         separator = '&';
     }
     Uri::from_maybe_shared(bytes::Bytes::from(url))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_parameter_value_cannot_change_the_structure_of_the_url() {
-        for (value, in_query, expected) in [
-            ("a/b c", false, Some("a/b c")),
-            ("a?b#c&d", false, Some("a%3Fb%23c&d")),
-            ("a?b#c&d=e", true, Some("a?b%23c%26d=e")),
-            ("a/../b", false, None),
-            ("%2E%2e", false, None),
-            ("..", true, Some("..")),
-        ] {
-            let mut path = String::new();
-            let pushed = push_value(&mut path, value, in_query).ok();
-            assert_eq!(pushed.map(|()| path.as_str()), expected, "{value}");
-        }
-    }
 }

@@ -1,6 +1,7 @@
 //! The engine handles requests with the routes of the current configuration, which can be swapped atomically.
 
 mod backend;
+mod backend_target;
 mod backend_upstream;
 mod builtin_routes;
 mod call_recorder;

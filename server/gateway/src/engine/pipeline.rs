@@ -10,7 +10,7 @@ use super::responder::EndpointResponder;
 use crate::config::{self, EndpointConfig};
 use crate::exchange::merge::ParallelMerge;
 use crate::exchange::{NextProxy, NextResponder, payload_limit};
-use crate::features::failing::RejectAllLayer;
+use crate::features::failing::{ClosedEndpoint, RejectAllLayer};
 use crate::features::proxy::{self, concurrent, flatmap, sequential, shadow};
 use crate::features::qos::http_cache::{self, CacheInterceptor};
 use crate::features::{self, BuildContext, CallContextLayer, FeatureError, TelemetryInterceptor};
@@ -20,6 +20,9 @@ pub fn endpoint(
     endpoint: &EndpointConfig,
     context: &BuildContext<'_>,
 ) -> Result<NextResponder, FeatureError> {
+    if endpoint.is_closed {
+        return Ok(Arc::new(ClosedEndpoint));
+    }
     if endpoint
         .backends
         .iter()

@@ -20,7 +20,9 @@ use crate::exchange::{
     ClientRequest, GatewayBody, NextProxy, NextResponder, ProxyRequest, ProxyResponse, Responder,
 };
 use crate::features::websocket::WebSocketOptions;
-use crate::features::{AccessLogErrors, BuildContext, GatewayLog, PrefixedLog, log_prefix};
+use crate::features::{
+    AccessLogErrors, BuildContext, GatewayLog, PrefixedLog, log_prefix, without_query_credentials,
+};
 use crate::monitoring::samples::RequestTrace;
 use crate::protocol::upload::UploadMonitor;
 use crate::upstream::client::{BackendCallError, ClientBody, client_message, error_message};
@@ -59,8 +61,6 @@ impl EndpointResponder {
             access,
             ..
         } = *context;
-        let max_age = endpoint.cache_ttl.as_secs();
-        let cache_control = HeaderValue::from_str(&format!("public, max-age={max_age}"));
         Arc::new(EndpointResponder {
             pipeline,
             timeout: endpoint.timeout,
@@ -68,7 +68,7 @@ impl EndpointResponder {
             input_query_strings: endpoint.input_query_strings.clone(),
             encoding: endpoint.output_encoding,
             workers: Workers::default(),
-            cache_control: cache_control.ok().filter(|_| !endpoint.cache_ttl.is_zero()),
+            cache_control: endpoint.cache_control(),
             version: VersionHeaders::from_config(service),
             returns_error_messages: service.router.return_error_msg,
             websocket: WebSocketOptions::for_endpoint(endpoint),
@@ -223,7 +223,7 @@ impl EndpointResponder {
 
     /// Logs the errors of several backends, and returns them for the access log.
     fn log_errors(&self, errors: &[BackendCallError]) -> AccessLogErrors {
-        let errors: Vec<_> = errors.iter().map(error_message).collect();
+        let errors: Vec<_> = errors.iter().map(logged_message).collect();
         for (number, message) in errors.iter().enumerate() {
             let line = format_args!("{} Error #{number}: {message}", self.log_prefix);
             self.log.error(line);
@@ -235,7 +235,7 @@ impl EndpointResponder {
         let failures = match error {
             BackendCallError::Multiple(errors) => self.log_errors(errors),
             error => {
-                let message = error_message(error);
+                let message = logged_message(error);
                 self.log
                     .error(format_args!("{} {message}", self.log_prefix));
                 AccessLogErrors::new([message])
@@ -289,6 +289,11 @@ impl EndpointResponder {
         }
         response
     }
+}
+
+/// An error may quote the backend's URL, with the query that the client has sent.
+fn logged_message(error: &BackendCallError) -> String {
+    without_query_credentials(&error_message(error)).into_owned()
 }
 
 impl Responder for EndpointResponder {

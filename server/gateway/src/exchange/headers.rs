@@ -16,7 +16,7 @@ pub const GATEWAY_VERSION: &str = concat!("krakend-node/", env!("CARGO_PKG_VERSI
 pub fn gateway_version(syntax: SyntaxVersion) -> &'static str {
     match syntax {
         SyntaxVersion::V3 => "2.13.8",
-        SyntaxVersion::V4 => "3.0.5",
+        SyntaxVersion::V4 => "3.0.8",
     }
 }
 
@@ -34,7 +34,7 @@ impl VersionHeaders {
         // Static values, because each request clones them.
         let (mut response, user_agent) = match config.syntax {
             SyntaxVersion::V3 => ("Version 2.13.8", "KrakenD Version 2.13.8"),
-            SyntaxVersion::V4 => ("Version 3.0.5", "KrakenD Version 3.0.5"),
+            SyntaxVersion::V4 => ("Version 3.0.8", "KrakenD Version 3.0.8"),
         };
         if config.router.hide_version_header {
             response = "Version undefined";

@@ -148,6 +148,8 @@ pub struct ProxyResponse {
     pub raw_text: Option<Bytes>,
     /// The errors that occurred without preventing this response, such as those of some of the merged backends.
     pub errors: Vec<BackendCallError>,
+    /// The status of a failed backend whose error became the data, by `return_error_details`.
+    pub detailed_status: Option<StatusCode>,
 }
 
 impl ProxyResponse {
@@ -160,6 +162,7 @@ impl ProxyResponse {
             headers: HeaderMap::new(),
             body: None,
             raw_text: None,
+            detailed_status: None,
             errors: Vec::new(),
         }
     }

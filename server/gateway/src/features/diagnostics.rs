@@ -7,7 +7,7 @@ use krakend_redact::push_token;
 use serde_json::Value;
 
 use super::LayerBuildError;
-use crate::config::{did_you_mean, is_zero_value};
+use crate::config::{AffectedGateways, did_you_mean, is_zero_value};
 
 /// Reads a file, given its path as written in the configuration.
 pub type ReadFileFn<'r> = &'r dyn Fn(&str) -> io::Result<Vec<u8>>;
@@ -57,6 +57,8 @@ pub(crate) enum DiagnosticSeverity {
     UnknownOption,
     /// An option of the embedded gateway that KrakenD CE ignores.
     NeedsEmbedded,
+    /// A protection that has no effect on these gateways.
+    NoEffect(AffectedGateways),
 }
 
 /// Findings within the options of one namespace.
@@ -99,6 +101,20 @@ impl Diagnostics {
     pub fn unprotected(&mut self, pointer: impl Into<String>, message: impl Into<String>) {
         self.ignored(pointer, message);
         self.mark_last_as_unprotected();
+    }
+
+    /// Reports a protection that has no effect on some gateways, whatever values nodes fill in.
+    pub fn no_effect(
+        &mut self,
+        affected: AffectedGateways,
+        pointer: impl Into<String>,
+        message: impl Into<String>,
+    ) {
+        self.push(
+            DiagnosticSeverity::NoEffect(affected),
+            pointer.into(),
+            message.into(),
+        );
     }
 
     /// Marks the latest diagnostic as a mistake that disables or weakens a protection.

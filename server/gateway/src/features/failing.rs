@@ -1,4 +1,4 @@
-//! A placeholder for a part of a configuration that KrakenD accepts at startup but that fails on every request.
+//! Placeholders for the parts of a configuration that fail every request.
 
 use std::sync::Arc;
 
@@ -6,6 +6,7 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
 use http::{Response, StatusCode};
 
+use crate::config::node_members::CLOSED_MESSAGE;
 use crate::exchange::encoding::render;
 use crate::exchange::{ClientRequest, GatewayBody, Proxy, ProxyRequest, ProxyResponse, Responder};
 use crate::monitoring::samples::RejectionReason;
@@ -33,5 +34,15 @@ impl Proxy for RejectAllLayer {
 impl Responder for RejectAllLayer {
     fn respond(&self, _: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
         ready(RejectionReason::ExtraConfig.mark(render::empty(self.status))).boxed()
+    }
+}
+
+/// Stands in for an endpoint with a protection that has no effect.
+pub struct ClosedEndpoint;
+
+impl Responder for ClosedEndpoint {
+    fn respond(&self, _: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
+        let response = render::rejection(StatusCode::SERVICE_UNAVAILABLE, CLOSED_MESSAGE);
+        ready(RejectionReason::ExtraConfig.mark(response)).boxed()
     }
 }

@@ -49,6 +49,7 @@ pub use telemetry::measure::{ServiceTelemetry, gin_route};
 pub use telemetry::metrics_page::{MetricsPage, MetricsPages};
 pub use telemetry::opentelemetry::HttpClientTelemetry;
 pub use telemetry::opentelemetry::interceptor::{CallContextLayer, TelemetryInterceptor};
+pub use telemetry::query_credentials::without_query_credentials;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

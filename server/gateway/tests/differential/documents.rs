@@ -28,27 +28,32 @@ pub fn without_exporters(mut document: Value) -> Value {
     document
 }
 
-/// Removes the features that the reference KrakenD or the test machine does not support.
-pub fn for_reference(mut value: Value) -> Value {
-    match &mut value {
+/// Removes the features that the document's KrakenD or the test machine does not support.
+pub fn for_reference(mut document: Value) -> Value {
+    // Service discovery goes, because the host names have no DNS records.
+    let mut names = vec!["auth/api-keys", "sd"];
+    if document["version"] != 4 {
+        names.extend(["modifier/martian", "validation/cel"]);
+    }
+    remove_members(&mut document, &names);
+    document
+}
+
+fn remove_members(value: &mut Value, names: &[&str]) {
+    match value {
         Value::Array(items) => {
             for item in items {
-                *item = for_reference(item.take());
+                remove_members(item, names);
             }
         }
         Value::Object(members) => {
-            members.retain(|name, _| {
-                !["modifier/martian", "validation/cel", "auth/api-keys"].contains(&name.as_str())
-            });
-            // Disable service discovery, because the host names have no DNS records.
-            members.remove("sd");
-            for value in members.values_mut() {
-                *value = for_reference(value.take());
+            members.retain(|name, _| !names.contains(&name.as_str()));
+            for member in members.values_mut() {
+                remove_members(member, names);
             }
         }
         _ => {}
     }
-    value
 }
 
 fn rewrite_urls(value: &mut Value, key: &str) {
@@ -110,11 +115,11 @@ pub fn field_names(document: &Value) -> Vec<String> {
 }
 
 /// Generates a random configuration from a seed.
-pub fn generate(seed: u64) -> Value {
+pub fn generate(seed: u64, version: u8) -> Value {
     let rng = &mut StdRng::seed_from_u64(seed);
     let endpoints: Vec<_> = (0..12).map(|number| endpoint(rng, number)).collect();
     let mut service =
-        json!({"version": 3, "host": [BACKEND], "timeout": "5s", "endpoints": endpoints});
+        json!({"version": version, "host": [BACKEND], "timeout": "5s", "endpoints": endpoints});
     if rng.random_bool(0.3) {
         service["cache_ttl"] = json!("90s");
     }
@@ -122,7 +127,21 @@ pub fn generate(seed: u64) -> Value {
         service["output_encoding"] = json!(["string", "yaml", "json"].choose(rng));
     }
     service["extra_config"] = extra(rng, options::SERVICE, 0.5);
+    if version == 4 {
+        for endpoint in service["endpoints"].as_array_mut().unwrap() {
+            add_version_4_options(rng, endpoint);
+        }
+    }
     service
+}
+
+fn add_version_4_options(rng: &mut StdRng, endpoint: &mut Value) {
+    let extra = endpoint["extra_config"].as_object_mut().unwrap();
+    add_random_options(rng, options::ENDPOINT_OF_VERSION_4, 0.15, extra);
+    for backend in endpoint["backend"].as_array_mut().unwrap() {
+        let extra = backend["extra_config"].as_object_mut().unwrap();
+        add_random_options(rng, options::BACKEND_OF_VERSION_4, 0.15, extra);
+    }
 }
 
 fn endpoint(rng: &mut StdRng, number: usize) -> Value {

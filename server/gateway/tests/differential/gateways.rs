@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use krakend_gateway::{CheckStrictness, ConfigReport, Engine, GatewayStatistics, Server, parse};
-pub use krakend_test_tools::find_krakend;
+pub use krakend_test_tools::{find_krakend, find_krakend_3};
 
 /// The placeholder for the backend's address in configuration documents.
 pub const BACKEND: &str = "http://backend.test";

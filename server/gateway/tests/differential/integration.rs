@@ -1,7 +1,7 @@
 //! Covers the same behaviour as KrakenD's integration suite, with our own cases in the same format: a configuration, requests,
 //! and expected responses.
 //!
-//! Each case also runs against a real KrakenD if it has the feature, which verifies the expected responses.
+//! Each case also runs against the real KrakenD of its syntax version, which verifies the expected responses.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -135,14 +135,17 @@ async fn the_cases_modelled_on_krakends_integration_suite_pass() {
         .map(|file| file.unwrap().path())
         .collect();
     files.sort();
-    let binary = gateways::find_krakend();
     let (mut failures, mut passed, mut rejected) = (Vec::new(), 0, Vec::new());
     for file in files {
         let topic = file.file_stem().unwrap().to_string_lossy().into_owned();
         let document: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
         let configuration = document["configuration"].to_string();
         let backend = RecordingBackend::with_responder(Arc::new(respond)).await;
-        let theirs = match binary.as_ref().filter(|_| document["reference"].is_null()) {
+        let binary = match document["configuration"]["version"].as_u64() {
+            Some(4) => gateways::find_krakend_3(),
+            _ => gateways::find_krakend(),
+        };
+        let theirs = match &binary {
             Some(binary) => Some(
                 KrakendProcess::start(binary, &configuration, backend.theirs.address)
                     .await

@@ -39,14 +39,14 @@ const INTENDED_DIFFERENCES: &[IntendedDifference] = &[
         applies: |difference| {
             let response = &difference.ours.response;
             let endpoint = difference.endpoint.to_string();
-            let script_reads_path = [":path(", ":url(", ":params("]
+            let script_reads_path = [":path(", ":url(", ":params(", "req_path", "req_params"]
                 .iter()
                 .any(|call| endpoint.contains(call));
             let is_rejected =
                 response.status == 400 && response.body.starts_with(b"error: the path ");
             script_reads_path && is_rejected && difference.ours.backend_requests.is_empty()
         },
-        reason: "a script that reads the path could be bypassed with an ambiguous one, so that gets 400",
+        reason: "a script or rule that reads the path could be bypassed with an ambiguous one, so that gets 400",
     },
     IntendedDifference {
         mismatch: "body",
@@ -87,6 +87,9 @@ const INTENDED_DIFFERENCES: &[IntendedDifference] = &[
             let (mut ours, mut theirs) = (ours.headers.clone(), theirs.headers.clone());
             ours.dedup();
             theirs.dedup();
+            for (_, value) in &mut ours {
+                *value = value.replace("private, max-age", "public, max-age");
+            }
             theirs.retain(|(name, _)| name != "keep-alive" && (has_type || name != "content-type"));
             theirs == ours
         },
@@ -114,7 +117,9 @@ const INTENDED_DIFFERENCES: &[IntendedDifference] = &[
             let (ours, theirs) = (&difference.ours.response, &difference.theirs.response);
             // A 403 comes from a security check, which KrakenD runs only after it has validated the path parameters.
             let has_no_endpoint = matches!(ours.status, 403..=405);
-            has_no_endpoint && theirs.status == 400 && difference.request.target.contains('%')
+            let target = &difference.request.target;
+            let is_odd = target.contains('%') || has_dot_segment(target);
+            has_no_endpoint && theirs.status == 400 && is_odd
         },
         reason: "a path without an endpoint is not found, whatever its parameters would have been",
     },
@@ -252,6 +257,43 @@ const INTENDED_DIFFERENCES: &[IntendedDifference] = &[
         reason: "headers of one connection, such as `TE`, end with it, and a backend that is decoded is offered only gzip",
     },
     IntendedDifference {
+        mismatch: "",
+        applies: |difference| {
+            let backends = difference.endpoint["backend"].as_array();
+            backends.into_iter().flatten().any(|backend| {
+                let rules = backend["extra_config"]["validation/cel"].to_string();
+                backend["method"] == "delete" && rules.contains("req_method")
+            })
+        },
+        reason: "rules see a backend's method in upper case",
+    },
+    IntendedDifference {
+        mismatch: "",
+        applies: |difference| {
+            let mut calls = difference.ours.backend_requests.iter();
+            let is_deep = calls.any(|call| call.response.contains(&r#"{"a":["#.repeat(40)));
+            is_deep && difference.endpoint.to_string().contains("resp_data")
+        },
+        reason: "a response that is nested too deeply for a rule is rejected",
+    },
+    IntendedDifference {
+        mismatch: "header cache-control",
+        applies: |difference| {
+            let mut headers = difference.ours.response.headers.iter();
+            let endpoint = difference.endpoint.to_string();
+            let has_check = endpoint.contains("auth/validator") || endpoint.contains("req_");
+            has_check
+                && headers
+                    .any(|(name, value)| name == "cache-control" && value.starts_with("private"))
+        },
+        reason: "a shared cache must not store a response from behind an access check",
+    },
+    IntendedDifference {
+        mismatch: "",
+        applies: is_filtered_partial_response,
+        reason: "KrakenD skips an endpoint's flatmap, rules and script for a partial response",
+    },
+    IntendedDifference {
         mismatch: "body",
         applies: |difference| {
             difference.request.method == "HEAD" && difference.ours.response.body.is_empty()
@@ -264,6 +306,20 @@ const INTENDED_DIFFERENCES: &[IntendedDifference] = &[
 fn has_dot_segment(target: &str) -> bool {
     let path = target.split('?').next().unwrap_or_default();
     path.split('/').any(|segment| matches!(segment, "." | ".."))
+}
+
+fn is_filtered_partial_response(difference: &OutcomeDiff) -> bool {
+    let extra = &difference.endpoint["extra_config"];
+    let has_filter = extra["proxy"]["flatmap_filter"].is_array()
+        || extra["validation/cel"].to_string().contains("resp_")
+        || extra["modifier/lua-proxy"]["post"].is_string();
+    let mut headers = difference.theirs.response.headers.iter();
+    let is_partial = headers.any(|(name, value)| name == "x-krakend-completed" && value == "false");
+    has_filter
+        && is_partial
+        && difference.theirs.response.status == 200
+        && difference.endpoint["backend"][1].is_object()
+        && difference.ours.backend_requests.len() == difference.theirs.backend_requests.len()
 }
 
 fn is_merge_with_same_keys(difference: &OutcomeDiff) -> bool {

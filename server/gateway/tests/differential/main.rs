@@ -31,6 +31,7 @@ mod tokens;
 mod traces;
 mod wire;
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use run::DifferenceReport;
@@ -39,10 +40,20 @@ use run::DifferenceReport;
 const DEFAULT_SEED_COUNT: u64 = 12;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn both_respond_alike_with_generated_configurations() {
-    let Some(binary) = gateways::find_krakend() else {
-        return;
-    };
+async fn both_respond_alike_with_generated_configurations_of_version_3() {
+    if let Some(binary) = gateways::find_krakend() {
+        compare_generated(&binary, 3).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn both_respond_alike_with_generated_configurations_of_version_4() {
+    if let Some(binary) = gateways::find_krakend_3() {
+        compare_generated(&binary, 4).await;
+    }
+}
+
+async fn compare_generated(binary: &Path, version: u8) {
     let env_number = |name| std::env::var(name).ok()?.parse::<u64>().ok();
     let duration = env_number("DIFFERENTIAL_S").map(Duration::from_secs);
     let only_seed = env_number("DIFFERENTIAL_SEED");
@@ -63,9 +74,9 @@ async fn both_respond_alike_with_generated_configurations() {
         if is_done {
             break;
         }
-        let document = documents::generate(seed);
+        let document = documents::generate(seed, version);
         run::compare(
-            &binary,
+            binary,
             &format!("DIFFERENTIAL_SEED={seed}"),
             &document,
             seed,

@@ -217,6 +217,56 @@ pub const BACKEND: OptionTable = &[
     ),
 ];
 
+/// What the reference for version 3 lacks.
+pub const ENDPOINT_OF_VERSION_4: OptionTable = &[
+    (
+        "validation/cel",
+        &[
+            r#"[{"check_expr": "req_method in ['GET', 'POST'] && req_path.matches('^/e[0-9]+(/7)?')"}]"#,
+            r#"[{"check_expr": "!('X-A' in req_headers) || req_headers['X-A'][0] != '2'"}]"#,
+            r#"[{"check_expr": "!('q' in req_querystring) || req_querystring['q'].all(q, size(q) < 2)"}]"#,
+            r#"[{"check_expr": "!has(req_params.Id) || int(req_params.Id) < 10"}]"#,
+            r#"[{"check_expr": "resp_completed"}, {"check_expr": "!('name' in resp_data)"}]"#,
+            r#"[{"check_expr": "!has(resp_data.a) || !has(resp_data.a.b)"}]"#,
+            r#"[{"check_expr": "timestamp(now) > timestamp('2020-01-01T00:00:00Z') && req_method != 'PUT'"}]"#,
+        ],
+    ),
+    (
+        "auth/validator",
+        &[
+            r#"{"alg": "HS256", "jwk_url": "http://backend.test/keys", "disable_jwk_security": true, "roles": ["admin"], "roles_key": "groups", "www_authenticate": {"auth_scheme": "Bearer", "params": [{"key": "realm", "value": "shop"}]}}"#,
+            r#"{"alg": "HS256", "jwk_url": "http://backend.test/keys", "disable_jwk_security": true, "propagate_claims": [["groups.0", "x-group"], ["nested.*", "x-nested"]]}"#,
+        ],
+    ),
+];
+
+pub const BACKEND_OF_VERSION_4: OptionTable = &[
+    ("proxy", &[r#"{"escape_url_params": true}"#]),
+    (
+        "validation/cel",
+        &[
+            r#"[{"check_expr": "req_method != 'DELETE' && size(req_headers) > 0"}]"#,
+            r#"[{"check_expr": "resp_metadata_status < 400"}]"#,
+            r#"[{"check_expr": "!('id' in resp_data) || size(resp_data) > 2"}]"#,
+        ],
+    ),
+    (
+        "modifier/martian",
+        &[
+            r#"{"header.Modifier": {"scope": ["request", "response"], "name": "X-Martian", "value": "1"}}"#,
+            r#"{"header.Blacklist": {"scope": ["request", "response"], "names": ["X-A", "X-Backend"]}}"#,
+            r#"{"header.Copy": {"scope": ["request"], "from": "X-A", "to": "X-Copy"}}"#,
+            r#"{"header.Append": {"scope": ["request"], "name": "X-A", "value": "more"}}"#,
+            r#"{"querystring.Modifier": {"scope": ["request"], "name": "q", "value": "a b"}}"#,
+            r#"{"body.Modifier": {"scope": ["request"], "contentType": "application/json", "body": "eyJhIjoxfQ=="}}"#,
+            r#"{"url.Modifier": {"scope": ["request"], "path": "/elsewhere", "query": "z=1"}}"#,
+            r#"{"header.Filter": {"scope": ["request"], "name": "X-A", "value": "1", "modifier": {"header.Modifier": {"scope": ["request"], "name": "X-If", "value": "1"}}, "else": {"header.Modifier": {"scope": ["request"], "name": "X-Else", "value": "1"}}}}"#,
+            r#"{"fifo.Group": {"scope": ["request", "response"], "modifiers": [{"header.Modifier": {"scope": ["request"], "name": "X-A", "value": "first"}}, {"header.Copy": {"scope": ["request"], "from": "X-A", "to": "X-B"}}]}}"#,
+            r#"{"stash.Modifier": {"scope": ["request", "response"], "headerName": "X-Stash"}}"#,
+        ],
+    ),
+];
+
 /// URL suffixes for sequential backends, which refer to fields of the first backend's response.
 pub const CHAINED_URL_SUFFIXES: &[&str] = &[
     "/{resp0_id}",

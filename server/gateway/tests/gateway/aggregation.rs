@@ -69,7 +69,6 @@ const AGGREGATION_ENDPOINTS: &str = r#"
 {"endpoint": "/flatmap-backend", "backend": [{"url_pattern": "/list", "group": "g", "allow": ["o"],
     "extra_config": {"proxy": {"flatmap_filter": [{"type": "move", "args": ["a.*.c.d", "a.*.d"]}, {"type": "del", "args": ["l.*"]}]}}}]},
 {"endpoint": "/flatmap-alone", "extra_config": {"proxy": {"flatmap_filter": [{"type": "del", "args": ["a"]}]}}, "backend": [{"url_pattern": "/list"}]},
-{"endpoint": "/flatmap-partial", "extra_config": {"proxy": {"flatmap_filter": [{"type": "del", "args": ["a"]}]}}, "backend": [{"url_pattern": "/list"}, {"url_pattern": "/gone"}]},
 {"endpoint": "/static", "extra_config": {"proxy": {"static": {"strategy": "always", "data": {"id": 1.0, "n": {"z": 1e21, "a": [1.5]}}}}}, "backend": [{"url_pattern": "/first"}]},
 {"endpoint": "/static-errored", "cache_ttl": "1m", "extra_config": {"proxy": {"static": {"strategy": "errored", "data": {"s": 1}}}}, "backend": [{"url_pattern": "/gone"}]},
 {"endpoint": "/static-success", "extra_config": {"proxy": {"static": {"strategy": "success", "data": {"s": 1}}}}, "backend": [{"url_pattern": "/gone"}]},

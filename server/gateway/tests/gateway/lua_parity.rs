@@ -253,7 +253,7 @@ const NO_OP_OPTIONS: &[&str] = &[
 /// backend.
 const MERGE_OPTIONS: &[(&str, &str)] = &[
     (
-        r#"{"post": "response.load():data():set('both', true)"}"#,
+        r#"{"pre": "request.load():headers('X-A', '1')"}"#,
         r#"{"pre": "custom_error('no', 409)"}"#,
     ),
     (

@@ -18,6 +18,7 @@ mod costly_rules;
 mod documents;
 mod event_streams;
 mod failover;
+mod filters;
 mod forward_auth;
 mod header_bytes;
 mod http2_heads;

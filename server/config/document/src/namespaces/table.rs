@@ -195,7 +195,7 @@ pub static NAMESPACES: &[NamespaceSpec] = &[
     enterprise("modifier/request-body-generator", Traffic),
     enterprise("modifier/response-body", Guard),
     enterprise("modifier/response-body-generator", Traffic),
-    enterprise("modifier/response-headers", Traffic),
+    enterprise("modifier/response-headers", Traffic).at(&[Service]),
     enterprise("plugin/middleware", Guard),
     enterprise("qos/circuit-breaker/http", Breaker)
         .open_to_teams()

@@ -20,10 +20,11 @@ fn every_name_that_krakend_takes_is_known() {
             "{report_text}"
         );
     }
-    // The service's limits and a backend's breaker get another warning in an endpoint.
+    // The service's namespaces and a backend's breaker get another warning in an endpoint.
     let is_checked = |name: &&str| {
         is_enterprise(name)
             && !name.starts_with("qos/ratelimit/service")
+            && *name != "modifier/response-headers"
             && !name.starts_with("qos/circuit-breaker")
     };
     for name in NAMESPACES.iter().map(|spec| spec.name).filter(is_checked) {

@@ -2,7 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::check::{CheckStrictness, ServingEdition, dropped_protections, ignored_features, parse};
+use super::dropped_protections;
+use crate::check::{CheckStrictness, ServingEdition, ignored_features, parse};
 
 /// A document with one endpoint, in which `pointer` has this member too.
 fn document_with(pointer: &str, key: &str, value: Value) -> Value {

@@ -58,14 +58,14 @@ fn assert_clean(text: &str) {
 }
 
 #[test]
-fn a_filter_or_schema_that_probably_misses_its_subject_is_a_warning() {
+fn a_filter_or_schema_that_misses_its_subject_is_reported() {
     for backend in [
         r#", "deny": ["list.*.pw"]"#,
         r#", "deny": ["user.pw"], "target": "user""#,
         r#", "deny": ["user.pw"], "group": "user""#,
         r#", "deny": ["pw"], "mapping": {"password": "pw"}"#,
     ] {
-        assert_plain_warning(&document("", "", backend), "probably does not remove");
+        assert_dropped(&document("", "", backend), "does not remove");
     }
     assert_clean(&document("", "", r#", "deny": ["user"], "group": "user""#));
     let schema = |text: &str| in_endpoint(&format!(r#""validation/json-schema": {text}"#));
@@ -407,19 +407,6 @@ fn a_misspelt_list_of_origins_or_hosts_admits_all() {
     let development =
         r#""security/http": {"allowed_hosts": ["a.example"], "is_development": true}"#;
     assert_plain_warning(&service(development), "every host is served");
-}
-
-#[test]
-fn a_filter_that_partial_responses_skip_is_reported() {
-    let rule = r#""validation/cel": [{"check_expr": "resp_data.public"}]"#;
-    for filter in [DELETION, rule] {
-        let merged = document(
-            "",
-            &extra(filter),
-            r#"}, {"url_pattern": "/second", "host": ["http://b"]"#,
-        );
-        assert_plain_warning(&merged, "if one backend fails");
-    }
 }
 
 #[test]

@@ -4,6 +4,7 @@ mod files;
 mod finding_positions;
 mod ignored_features;
 mod lost_protections;
+mod protection_gaps;
 mod protections;
 mod routes;
 mod versions;
@@ -408,4 +409,9 @@ fn errors_for_invalid_json_and_hosts_say_what_to_do() {
             report_text(document)
         );
     }
+}
+
+fn dropped_protections(document: &[u8]) -> std::collections::BTreeSet<String> {
+    let gaps = protection_gaps(document, crate::config::ServingGateways::default());
+    gaps.into_iter().map(|gap| gap.subject).collect()
 }

@@ -38,6 +38,22 @@ pub(crate) struct ClientCaSettings {
     pub(crate) trusts_system_cas: bool,
 }
 
+impl ClientCaSettings {
+    /// Unlike in KrakenD, listed authorities replace the system's, unless the file says otherwise.
+    fn read(section: &Map<String, Value>) -> Self {
+        const OPTION: &str = "disable_system_ca_pool";
+        let files = Vec::from_iter(strings(section, "ca_certs").map(PathBuf::from));
+        let trusts_system_cas = match section.get(OPTION) {
+            None | Some(Value::Null) => files.is_empty(),
+            Some(_) => !is_true(section, OPTION),
+        };
+        Self {
+            files,
+            trusts_system_cas,
+        }
+    }
+}
+
 impl TlsSettings {
     /// Whether every client certificate that `earlier` accepted is still accepted. The server's own keys are not compared.
     pub(crate) fn admits_clients_of(&self, earlier: &Self) -> bool {
@@ -61,10 +77,7 @@ impl TlsSettings {
         }
         let mut warnings = Vec::new();
         let protocols = TlsProtocols::read(section, SIDE, &mut warnings)?;
-        let client_cas = is_true(section, "enable_mtls").then(|| ClientCaSettings {
-            files: strings(section, "ca_certs").map(PathBuf::from).collect(),
-            trusts_system_cas: !is_true(section, "disable_system_ca_pool"),
-        });
+        let client_cas = is_true(section, "enable_mtls").then(|| ClientCaSettings::read(section));
         Ok(Some(Self {
             keys: key_pairs(section)?,
             protocols,
@@ -165,7 +178,22 @@ mod tests {
         }
         let client_cas = read.client_cas.expect("client certificates");
         assert_eq!(client_cas.files, [PathBuf::from("ca.pem")]);
-        assert!(client_cas.trusts_system_cas);
+    }
+
+    #[test]
+    fn listed_authorities_replace_the_system_s_unless_the_file_says_otherwise() {
+        for (mut section, expected) in [
+            (json!({"ca_certs": ["ca.pem"]}), false),
+            (
+                json!({"ca_certs": ["ca.pem"], "disable_system_ca_pool": false}),
+                true,
+            ),
+            (json!({}), true),
+        ] {
+            section["enable_mtls"] = true.into();
+            let settings = read(section).expect("read").expect("TLS");
+            assert_eq!(settings.client_cas.unwrap().trusts_system_cas, expected);
+        }
     }
 
     #[test]

@@ -81,6 +81,7 @@ impl BackendErrorPolicy {
                 let details = error_details::to_json(name, status, body, encoding);
                 let mut response = ProxyResponse::from_data(details);
                 response.is_complete = false;
+                response.detailed_status = Some(status);
                 Ok(response)
             }
         }

@@ -113,7 +113,7 @@ struct FlatmapLayer {
     next: NextProxy,
 }
 
-/// Builds the layer that filters the merged response of several backends. A partial response is not filtered.
+/// Builds the layer that filters the merged response of several backends. Unlike KrakenD, it filters a partial one too.
 pub fn wrap(flatmap: FlatmapFilter, next: NextProxy) -> NextProxy {
     Arc::new(FlatmapLayer {
         flatmap: Arc::new(flatmap),
@@ -126,12 +126,10 @@ impl FlatmapLayer {
     async fn filter(&self, request: Box<ProxyRequest>) -> Result<ProxyResponse, BackendCallError> {
         let deadline = request.deadline;
         let mut response = self.next.call(request).await?;
-        if response.errors.is_empty() {
-            let apply = |flatmap: &FlatmapFilter, data| Ok(flatmap.apply(data));
-            let filtering = self.workers.transform(&self.flatmap, response.data, apply);
-            let result = timeout_at(deadline, filtering).await;
-            response.data = result.map_err(|_| BackendCallError::Timeout)??;
-        }
+        let apply = |flatmap: &FlatmapFilter, data| Ok(flatmap.apply(data));
+        let filtering = self.workers.transform(&self.flatmap, response.data, apply);
+        let result = timeout_at(deadline, filtering).await;
+        response.data = result.map_err(|_| BackendCallError::Timeout)??;
         Ok(response)
     }
 }

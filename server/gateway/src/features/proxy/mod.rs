@@ -10,9 +10,9 @@ use krakend_document::SyntaxVersion;
 use serde_json::Value;
 
 use self::flatmap::FlatmapFilter;
-use super::Diagnostics;
 use super::option_reader::OptionReader as Reader;
-use crate::config::{EndpointConfig, parse_duration};
+use super::{Diagnostics, ignored_by_community_edition};
+use crate::config::{AffectedGateways, EndpointConfig, is_zero_value, parse_duration};
 
 pub const NAMESPACE: &str = "proxy";
 
@@ -21,6 +21,7 @@ const PROPAGATED: &str = "sequential_propagated_params";
 const STRATEGY: &str = "strategy";
 const SANDBOXED: &str = "force_sandboxed_request";
 const MAX_PAYLOAD: &str = "max_payload";
+const ESCAPE_URL_PARAMS: &str = "escape_url_params";
 const SHADOW: &str = "shadow";
 const SHADOW_TIMEOUT: &str = "shadow_timeout";
 
@@ -69,15 +70,28 @@ pub fn shadow(backend: &crate::config::BackendConfig) -> Option<Option<std::time
     (options.get(SHADOW) == Some(&Value::Bool(true))).then_some(timeout)
 }
 
+pub fn escapes_url_params(backend: &crate::config::BackendConfig) -> bool {
+    let options = backend.extra.get(NAMESPACE);
+    options.is_some_and(|options| options[ESCAPE_URL_PARAMS] == true)
+}
+
 /// Validates the `proxy` options of an endpoint.
 pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
     check_version_4_options(options, diagnostics);
     static_response::check(options, diagnostics);
     flatmap::check(options, diagnostics);
-    diagnostics.needs_embedded(options, MAX_PAYLOAD);
+    if !is_zero_value(&options[MAX_PAYLOAD]) {
+        let message = ignored_by_community_edition(MAX_PAYLOAD);
+        diagnostics.no_effect(AffectedGateways::CommunityEdition, "/max_payload", message);
+    }
+    if options[ESCAPE_URL_PARAMS] == true {
+        let message = "an endpoint's \"escape_url_params\" escapes nothing; move it to the \"proxy\" of each backend";
+        diagnostics.no_effect(AffectedGateways::All, "/escape_url_params", message);
+    }
     let mut options = Reader::new(options, diagnostics);
     options.integer(MAX_PAYLOAD);
     options.flag(SEQUENTIAL);
+    options.mark_known(ESCAPE_URL_PARAMS);
     options.mark_known(STRATEGY);
     options.flag(SANDBOXED);
     options.strings(PROPAGATED);
@@ -120,7 +134,12 @@ fn check_version_4_options(options: &Value, diagnostics: &mut Diagnostics) {
 /// Validates the `proxy` options of a backend.
 pub fn check_backend(options: &Value, diagnostics: &mut Diagnostics) {
     flatmap::check(options, diagnostics);
+    if options[ESCAPE_URL_PARAMS] == true {
+        let message = "KrakenD before 3.0.8 ignores \"escape_url_params\", so a value can add segments to the backend's path";
+        diagnostics.no_effect(AffectedGateways::OldKrakend, "/escape_url_params", message);
+    }
     let mut options = Reader::new(options, diagnostics);
+    options.flag(ESCAPE_URL_PARAMS);
     options.flag(SHADOW);
     let timeout = options.string(SHADOW_TIMEOUT);
     if !timeout.is_empty() && parse_duration(timeout).is_err() {
@@ -128,5 +147,5 @@ pub fn check_backend(options: &Value, diagnostics: &mut Diagnostics) {
         options.warn(SHADOW_TIMEOUT, message);
     }
     options.mark_known(flatmap::NAME);
-    options.finish();
+    options.finish_with_restricting(&[ESCAPE_URL_PARAMS]);
 }

@@ -14,6 +14,7 @@ use serde_json::Value;
 
 use super::access_format::FormattedAccessLog;
 use super::logging::{LOG_TARGET, is_access_log_enabled, write_access_line};
+use super::query_credentials::redact_query;
 use crate::base::truncated_message::TruncatedMessage;
 use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
 use crate::features::auth::api_keys::QueryRedactor;
@@ -101,11 +102,12 @@ impl AccessLogLayer {
         let (method, uri) = (request.parts.method.clone(), request.parts.uri.clone());
         let client = request.client_ip;
         let response = self.next.respond(request).await;
+        let query = self.key_redactor.redact(uri.query().unwrap_or_default());
         let line = AccessLogLine {
             path: decode(uri.path()).unwrap_or_default(),
             latency: started.elapsed(),
             status: response.status().as_u16(),
-            query: self.key_redactor.redact(uri.query().unwrap_or_default()),
+            query: redact_query(&query),
             method,
             client,
         };

@@ -10,4 +10,5 @@ pub mod metrics_page;
 pub mod metrics_series;
 pub mod opentelemetry;
 pub mod process;
+pub mod query_credentials;
 pub mod syslog;

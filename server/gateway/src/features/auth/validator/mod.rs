@@ -1,5 +1,6 @@
 //! `auth/validator`: only requests with a valid JWT reach the backends.
 
+mod challenge;
 mod claims;
 mod error;
 mod options;
@@ -15,7 +16,8 @@ use std::time::SystemTime;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use http::{HeaderMap, HeaderName, HeaderValue, Response};
+use http::header::WWW_AUTHENTICATE;
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use krakend_routing::PathParams;
 use serde_json::Value;
 
@@ -241,7 +243,7 @@ impl JwtValidator {
             return Err(TokenError::Revoked);
         }
         if let Some(expressions) = &self.expressions
-            && !Box::pin(expressions.accepts(&Value::Object(claims.clone()))).await
+            && !Box::pin(expressions.accepts(Value::Object(claims.clone()))).await
         {
             return Err(TokenError::Expression);
         }
@@ -334,7 +336,15 @@ impl JwtValidator {
                     self.log
                         .error(format_args!("Unable to validate the token: {error}"));
                 }
-                error.response()
+                let mut response = error.response();
+                if let Some(challenge) = &self.issuer.settings.challenge
+                    && response.status() == StatusCode::UNAUTHORIZED
+                {
+                    response
+                        .headers_mut()
+                        .insert(WWW_AUTHENTICATE, challenge.clone());
+                }
+                response
             }
         }
     }

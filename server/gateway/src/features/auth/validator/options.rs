@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use http::{HeaderName, header};
+use http::{HeaderName, HeaderValue, header};
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::challenge::ChallengeOptions;
 use super::claims::{ClaimPath, ExpectedClaims, RequiredClaimValues};
 use crate::config::feature_schemas::TOKEN_CHECK;
 use crate::config::jws_algorithm::JwsAlgorithm;
@@ -37,6 +38,8 @@ struct RawValidatorOptions {
     scopes: Vec<String>,
     scopes_key: String,
     scopes_matcher: String,
+    /// Decoded by itself, so that a mistake in it rejects no request.
+    www_authenticate: Value,
     #[serde(flatten)]
     keys: KeySourceOptions,
 }
@@ -55,6 +58,8 @@ pub struct ValidatorSettings {
     pub propagated_claims: Vec<(ClaimPath, HeaderName)>,
     pub preserves_arrays: bool,
     pub logs_rejections: bool,
+    /// The `WWW-Authenticate` of a 401.
+    pub challenge: Option<HeaderValue>,
 }
 
 impl ValidatorSettings {
@@ -93,6 +98,7 @@ impl ValidatorSettings {
             propagated_claims: parse_propagated_claims(&raw.propagate_claims, diagnostics),
             preserves_arrays: raw.propagate_claims_preserve_array,
             logs_rejections: raw.operation_debug,
+            challenge: parse_challenge(&raw.www_authenticate, diagnostics),
             expected: ExpectedClaims {
                 issuer: raw.issuer,
                 audience: raw.audience,
@@ -104,6 +110,20 @@ impl ValidatorSettings {
             keys: raw.keys,
         })
     }
+}
+
+fn parse_challenge(options: &Value, diagnostics: &mut Diagnostics) -> Option<HeaderValue> {
+    const POINTER: &str = "/www_authenticate";
+    if options.is_null() {
+        return None;
+    }
+    let message = match ChallengeOptions::deserialize(options).map(|read| read.header_value()) {
+        Ok(Ok(challenge)) => return Some(challenge),
+        Ok(Err(error)) => format!("no challenge is sent: {error}"),
+        Err(error) => format!("no challenge is sent, and KrakenD 3 rejects every request: {error}"),
+    };
+    diagnostics.ignored(POINTER, message);
+    None
 }
 
 fn parse_key_id_strategy(strategy: &str, diagnostics: &mut Diagnostics) -> KeyIdStrategy {
@@ -194,7 +214,7 @@ fn parse_propagated_claims(
             diagnostics.unprotected(format!("/propagate_claims/{index}"), message);
             continue;
         };
-        // A claim name that is a URL is kept whole. KrakenD 3.0 splits it at its dots, and then sends an empty header.
+        // A claim name that is a URL is kept whole.
         let path = if claim.starts_with("http") {
             ClaimPath::flat(claim)
         } else {

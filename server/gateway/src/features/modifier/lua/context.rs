@@ -161,6 +161,7 @@ impl ScriptResponse {
     /// Call [`ScriptContext::finish`] first, or the script's changes to the data are lost.
     pub fn into_response(self) -> ProxyResponse {
         ProxyResponse {
+            detailed_status: None,
             data: self.data,
             is_complete: self.is_complete,
             status: StatusCode::from_u16(self.status).unwrap_or(StatusCode::OK),

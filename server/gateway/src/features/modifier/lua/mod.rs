@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use http::header::CONTENT_TYPE;
+use http::header::{ACCEPT_ENCODING, CONTENT_TYPE};
 use http::{Response, StatusCode};
 use serde_json::Value;
 use tokio::time::Instant;
@@ -69,6 +69,8 @@ struct LuaProxyLayer {
     script: Arc<LuaScript>,
     /// Whether the `post` script may access the request, which must then be copied.
     needs_request: bool,
+    /// Whether the `post` script may read the body, which a client must then not get compressed past it.
+    reads_body: bool,
     client: HttpClient,
     next: NextProxy,
 }
@@ -82,6 +84,7 @@ pub fn wrap_proxy(
     let script = LuaScript::load(options, ScriptLayerKind::Proxy)?;
     Ok(Arc::new(LuaProxyLayer {
         needs_request: script.options.has_post_phase() && script.options.mentions("request"),
+        reads_body: script.options.has_post_phase() && script.options.mentions(":body("),
         script,
         client: context.client.clone(),
         next,
@@ -98,18 +101,20 @@ impl LuaProxyLayer {
             let (used_vm, updated) = self.script.run(None, context, ScriptPhase::Pre).await?;
             (vm, context) = (Some(used_vm), updated);
         }
-        let Some(request) = context.request.take() else {
+        let Some(mut request) = context.request.take() else {
             return Err(aborted_error());
         };
+        if self.reads_body {
+            request.headers.remove(ACCEPT_ENCODING);
+        }
         context.request = self.needs_request.then(|| request.copy());
+        // The errors of a partial response are not the script's to change.
+        let mut errors = Vec::new();
         context.response = Some(if options.skips_next {
             ScriptResponse::empty()
         } else {
-            let response = self.next.call(request).await?;
-            if !response.errors.is_empty() {
-                // KrakenD does not run the `post` script on a partial response.
-                return Ok(response);
-            }
+            let mut response = self.next.call(request).await?;
+            errors = std::mem::take(&mut response.errors);
             ScriptResponse::new(response)
         });
         if options.has_post_phase() {
@@ -119,8 +124,9 @@ impl LuaProxyLayer {
             };
         }
         drop(vm);
-        let response = context.response.ok_or_else(aborted_error)?;
-        Ok(response.into_response())
+        let mut response = context.response.ok_or_else(aborted_error)?.into_response();
+        response.errors = errors;
+        Ok(response)
     }
 }
 

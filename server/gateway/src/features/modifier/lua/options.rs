@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use super::errors::ScriptSection;
 use super::{ScriptLoadError, syntax_check};
+use crate::config::{AffectedGateways, is_zero_value};
 use crate::features::{Diagnostics, OptionNames};
 
 /// A configured script: its code and its flags.
@@ -130,7 +131,12 @@ pub fn check_endpoint(options: &Value, diagnostics: &mut Diagnostics) {
             let message = format!(
                 "{name:?} has no effect here: KrakenD runs only \"sources\" and \"pre\" of modifier/lua-endpoint"
             );
-            diagnostics.warn(format!("/{name}"), message);
+            if name == "post" && !is_zero_value(&options[name]) {
+                let message = format!("{message}; move it to modifier/lua-proxy");
+                diagnostics.no_effect(AffectedGateways::All, "/post", message);
+            } else {
+                diagnostics.warn(format!("/{name}"), message);
+            }
         }
     }
 }

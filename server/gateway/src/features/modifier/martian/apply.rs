@@ -124,6 +124,11 @@ impl MartianModifier {
                     .extensions_mut()
                     .insert(ReplacementBody(body.clone()));
             }
+            ModifierAction::Stash(name) => {
+                let url = request_head.headers.get(name).cloned();
+                let url = url.unwrap_or(HeaderValue::from_static(""));
+                response.headers_mut().insert(name, url);
+            }
             ModifierAction::SetStatus(status) => *response.status_mut() = *status,
             ModifierAction::Group(modifiers) => modifiers
                 .iter()

@@ -38,7 +38,7 @@ enum ModifierAction {
     SetQuery(String, String),
     SetUrl(UrlParts),
     SetPort(u16),
-    /// Stores the request URL in a header.
+    /// Stores the request's URL in a header, and copies that header to the response.
     Stash(HeaderName),
     SetBody {
         content_type: HeaderValue,

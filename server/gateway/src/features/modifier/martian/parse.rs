@@ -85,6 +85,10 @@ fn parse(options: &Value, depth: usize) -> Result<MartianModifier, ModifierError
     };
     let (supported, action) = options.action()?;
     let (on_request, on_response) = options.scope(supported)?;
+    if matches!(action, ModifierAction::Stash(_)) && on_response && !on_request {
+        let message = "\"stash.Modifier\" needs the scope \"request\" beside \"response\"";
+        return Err(Invalid(message.to_owned()));
+    }
     Ok(MartianModifier {
         on_request,
         on_response,
@@ -144,7 +148,7 @@ impl ModifierOptions<'_> {
                 let port = port.ok_or_else(|| self.invalid_value("port", "no port"))?;
                 (REQUEST, ModifierAction::SetPort(port))
             }
-            "stash.Modifier" => (REQUEST, ModifierAction::Stash(self.header("headerName")?)),
+            "stash.Modifier" => (BOTH, ModifierAction::Stash(self.header("headerName")?)),
             "body.Modifier" => {
                 let text = self.text("body")?;
                 let body = BASE64_STANDARD.decode(text);

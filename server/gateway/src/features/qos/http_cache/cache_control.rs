@@ -1,5 +1,6 @@
 //! Parses the directives of `Cache-Control`, case-insensitively and across all its header lines (RFC 9111, 5.2).
 
+use std::num::IntErrorKind;
 use std::time::Duration;
 
 use http::header::{CACHE_CONTROL, HeaderMap};
@@ -55,7 +56,12 @@ pub fn seconds(headers: &HeaderMap, name: &str) -> Option<Duration> {
 
 pub fn parse_seconds(text: &[u8]) -> Duration {
     let text = str::from_utf8(text).unwrap_or_default().trim_matches('"');
-    text.parse().map_or(Duration::ZERO, Duration::from_secs)
+    match text.parse() {
+        Ok(seconds) => Duration::from_secs(seconds),
+        // The number that RFC 9111 (1.2.2) gives to one that is too large.
+        Err(error) if *error.kind() == IntErrorKind::PosOverflow => Duration::from_secs(1 << 31),
+        Err(_) => Duration::ZERO,
+    }
 }
 
 #[cfg(test)]
@@ -74,5 +80,10 @@ mod tests {
             let headers = HeaderMap::from_iter([(CACHE_CONTROL, line.parse().unwrap())]);
             assert_eq!(has_directive(&headers, "public"), is_found, "{line}");
         }
+    }
+
+    #[test]
+    fn a_number_of_seconds_that_overflows_is_very_large() {
+        assert_eq!(parse_seconds(&[b'9'; 25]).as_secs(), 1 << 31);
     }
 }

@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use super::bucket::{BucketRate, RateLimitOptionReader, TokenBucket, limit_response};
 use super::proxy::capacity_or_default;
+use crate::config::client_ip::{AddressHeader, ClientIpRules};
 use crate::config::feature_schemas::ENDPOINT_RATE_LIMIT;
 use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
 use crate::features::{BuildContext, Diagnostics, LayerBuildError, OptionNames};
@@ -54,6 +55,8 @@ pub(super) enum DefaultClientCapacity {
 enum ClientKeyStrategy {
     /// The client's IP address: the first one in this header, or else the connection's.
     Ip(Option<HeaderName>),
+    /// The address that a trusted proxy has put into a header, or else the connection's.
+    ForwardedIp(AddressHeader),
     Header(HeaderName),
     Param(String),
 }
@@ -96,6 +99,11 @@ pub fn wrap(
     let limits = parse_options(options, &mut diagnostics);
     diagnostics.ensure_no_errors()?;
     Ok(limits.wrap(next, context))
+}
+
+/// The header from which a limit with these options takes the client's address.
+pub fn address_header(options: &Value, rules: &ClientIpRules) -> Option<AddressHeader> {
+    parse_options(options, &mut Diagnostics::default()).address_header(rules)
 }
 
 fn parse_options(options: &Value, diagnostics: &mut Diagnostics) -> RateLimits {
@@ -142,15 +150,27 @@ impl RateLimits {
         }
     }
 
+    fn address_header(&self, rules: &ClientIpRules) -> Option<AddressHeader> {
+        let (_, ClientKeyStrategy::Ip(Some(name)), _) = self.per_client.as_ref()? else {
+            return None;
+        };
+        AddressHeader::new(name, rules)
+    }
+
     pub(super) fn is_by_parameter(&self) -> bool {
         matches!(self.per_client, Some((_, ClientKeyStrategy::Param(_), _)))
     }
 
     /// Wraps `next` in the layer, or returns it unchanged if nothing is limited. The buckets are retained while the route and
     /// limits are unchanged.
-    pub(super) fn wrap(self, next: NextResponder, context: &BuildContext<'_>) -> NextResponder {
+    pub(super) fn wrap(mut self, next: NextResponder, context: &BuildContext<'_>) -> NextResponder {
         if self == Self::default() {
             return next;
+        }
+        if let Some(header) = self.address_header(&context.service.router.client_ip)
+            && let Some((_, key, _)) = &mut self.per_client
+        {
+            *key = ClientKeyStrategy::ForwardedIp(header);
         }
         let settings = format!("{:?} {self:?}", context.route());
         let buckets = context
@@ -269,6 +289,10 @@ impl ClientKeyStrategy {
                 let listed = header_values::first_text(&request.parts.headers, name);
                 let first = listed.split([',', ':']).next();
                 let address = first.and_then(|text| text.trim().parse().ok());
+                Some(hasher.hash_one(address.unwrap_or(request.client_ip)))
+            }
+            ClientKeyStrategy::ForwardedIp(header) => {
+                let address = header.resolve(&request.parts.headers, request.peer);
                 Some(hasher.hash_one(address.unwrap_or(request.client_ip)))
             }
             ClientKeyStrategy::Header(name) => hash_if_not_empty(header(name)?.as_bytes(), hasher),

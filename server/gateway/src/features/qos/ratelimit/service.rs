@@ -43,7 +43,7 @@ mod tests {
 
     #[test]
     fn every_fleet_is_warned_that_krakend_ce_ignores_the_limit() {
-        let limit = r#""qos/ratelimit/service": {"client_max_rate": 5, "strategy": "ip"}"#;
+        let limit = r#""qos/ratelimit/service": {"max_rate": 5}"#;
         for strictness in [CheckStrictness::Strict, CheckStrictness::Lenient] {
             let warning = (FindingSeverity::Warning, "enterprise-namespace");
             assert_eq!(finding_codes(limit, strictness), [warning]);

@@ -4,14 +4,11 @@ use std::borrow::Cow;
 use std::collections::HashSet;
 
 use http::HeaderName;
-use krakend_redact::{is_secret_name, is_secret_parameter, may_name_secret};
-use krakend_routing::escape;
 
 use crate::features::BuildContext;
 use crate::features::auth::api_keys::QueryRedactor;
 use crate::features::auth::forward;
-
-const REDACTED: &str = "REDACTED";
+use crate::features::telemetry::query_credentials::{REDACTED, names_credential, redact_query};
 
 #[derive(Debug)]
 pub struct CredentialRedactor {
@@ -39,12 +36,7 @@ impl CredentialRedactor {
     }
 
     pub fn query(&self, query: &str) -> String {
-        let query = self.key_parameters.redact(query);
-        let pairs = query.split('&').map(|pair| match pair.split_once('=') {
-            Some((name, _)) if is_credential_parameter(name) => format!("{name}={REDACTED}"),
-            _ => pair.to_owned(),
-        });
-        pairs.collect::<Vec<_>>().join("&")
+        redact_query(&self.key_parameters.redact(query)).into_owned()
     }
 
     pub fn header<'v>(&self, name: &HeaderName, value: Cow<'v, str>) -> Cow<'v, str> {
@@ -68,14 +60,4 @@ fn without_user_info(text: &str) -> Option<String> {
         "{scheme}://{REDACTED}{}",
         &rest[authority.rfind('@')?..]
     ))
-}
-
-fn names_credential(name: &str) -> bool {
-    is_secret_name(name) || may_name_secret(name) || name.to_ascii_lowercase().contains("jwt")
-}
-
-/// `code` is OAuth's authorization code.
-fn is_credential_parameter(encoded_name: &str) -> bool {
-    let name = escape::decode(encoded_name).unwrap_or(encoded_name.into());
-    name == "code" || is_secret_parameter(&name) || names_credential(&name)
 }

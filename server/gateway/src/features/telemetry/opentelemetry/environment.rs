@@ -10,10 +10,11 @@ use std::time::Duration;
 use opentelemetry::KeyValue;
 use opentelemetry::propagation::{TextMapCompositePropagator, TextMapPropagator};
 use opentelemetry_propagator_b3::{B3Encoding, Propagator as B3Propagator};
-use opentelemetry_sdk::propagation::{BaggagePropagator, TraceContextPropagator};
+use opentelemetry_sdk::propagation::BaggagePropagator;
 use opentelemetry_sdk::trace::Sampler;
 use percent_encoding::percent_decode_str;
 
+use super::trace_context::TraceContextPropagator;
 use crate::config::ClientTlsConfig;
 use crate::config::tls::TlsProtocols;
 use crate::features::PrefixedLog;
@@ -137,7 +138,7 @@ impl OtelEnvironment {
         let mut propagators: Vec<Box<dyn TextMapPropagator + Send + Sync>> = Vec::new();
         for name in names.to_lowercase().split(',').map(str::trim) {
             match name {
-                "tracecontext" => propagators.push(Box::new(TraceContextPropagator::new())),
+                "tracecontext" => propagators.push(Box::new(TraceContextPropagator)),
                 "baggage" => propagators.push(Box::new(BaggagePropagator::new())),
                 "b3" => propagators.push(Box::new(B3Propagator::with_encoding(B3Encoding::SingleHeader))),
                 "b3multi" => propagators.push(Box::new(B3Propagator::with_encoding(B3Encoding::MultipleHeader))),

@@ -18,6 +18,7 @@ mod otlp_http;
 mod server;
 mod stages;
 mod trace;
+mod trace_context;
 
 use std::sync::Arc;
 

@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 use super::environment::{OtelEnvironment, Signal};
+use crate::config::AffectedGateways;
 use crate::config::TransportConfig;
 use crate::features::Diagnostics;
 
@@ -218,7 +219,7 @@ impl CollectorOptions {
         target
     }
 
-    /// Returns the collector's URL. An `https://` prefix in `host` takes effect only with `use_http`.
+    /// Returns the collector's URL.
     pub fn address(&self) -> String {
         let port = if self.port == 0 {
             DEFAULT_COLLECTOR_PORT
@@ -226,7 +227,7 @@ impl CollectorOptions {
             self.port
         };
         let (scheme, host) = match self.host.split_once("://") {
-            Some((scheme, host)) if self.use_http => (scheme, host),
+            Some((scheme, host)) if scheme.eq_ignore_ascii_case("https") => ("https", host),
             Some((_, host)) => ("http", host),
             None => ("http", self.host.as_str()),
         };
@@ -270,10 +271,10 @@ pub fn parse(options: &Value, diagnostics: &mut Diagnostics) -> Option<OtelOptio
             diagnostics.suspicious(pointer("host"), message);
         }
         if !collector.use_http && collector.host.starts_with("https://") {
-            let message = "KrakenD speaks gRPC to collectors without TLS, whatever host says; set use_http to true for HTTPS";
-            diagnostics.suspicious(pointer("host"), message);
+            let message = "KrakenD speaks gRPC to collectors without TLS, whatever host says; set use_http to true";
+            diagnostics.no_effect(AffectedGateways::Krakend, pointer("host"), message);
         } else if collector.port == 443 && !collector.host.starts_with("https://") {
-            let message = "this collector gets its data and headers without TLS; write https:// in host and set use_http, or omit host and port and set OTEL_EXPORTER_OTLP_ENDPOINT";
+            let message = "this collector gets its data and headers without TLS; write https:// in host, or omit host and port and set OTEL_EXPORTER_OTLP_ENDPOINT";
             diagnostics.suspicious(pointer("port"), message);
         }
     }
@@ -354,7 +355,7 @@ mod tests {
                 json!({"host": "https://c", "use_http": true}),
                 "https://c:4317",
             ),
-            (json!({"host": "https://c"}), "http://c:4317"),
+            (json!({"host": "https://c"}), "https://c:4317"),
         ] {
             let all = options(json!({"exporters": {"otlp": [collector]}}));
             assert_eq!(all.exporters.otlp[0].address(), address);

@@ -3,17 +3,22 @@
 //! As in KrakenD, the names that an expression mentions determine when it is evaluated. An expression that is false or cannot be
 //! evaluated rejects the request.
 
+mod conversions;
+mod findings;
 mod rule;
 mod text_rule;
+mod type_check;
+mod types;
 mod variables;
 
+use std::cell::LazyCell;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use cel::common::ast::{Expr, IdedExpr, LiteralValue};
 use cel::parser::{Macro, MacroExprHelper};
-use cel::{Env, ParseError, Program, Value};
+use cel::{Env, ParseError, Value};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::StatusCode;
@@ -21,15 +26,17 @@ use krakend_template::translate_regex;
 use serde_json::Value as JsonValue;
 use tokio::time::{Instant, timeout_at};
 
+pub use self::findings::{check, inputs_of, is_response_rule, is_token_rule, passes_without_data};
 use self::rule::{CelRule, VariableBindings, compile};
 pub use self::text_rule::CelTextRule;
+use self::type_check::check_types;
 use self::variables::{
-    RESPONSE_DATA, json_to_cel, now, request_variable, response_data_to_cel, response_variable,
+    NumberTypes, RESPONSE_DATA, json_to_cel, now, request_variable, response_data_to_cel,
+    response_variable,
 };
-use crate::base::json::LazyJson;
 use crate::exchange::offload::Workers;
-use crate::exchange::{GatewayBody, NextProxy, Proxy, ProxyRequest, ProxyResponse};
-use crate::features::{BuildContext, Diagnostics, LayerBuildError, PrefixedLog};
+use crate::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse};
+use crate::features::{BuildContext, LayerBuildError, PrefixedLog};
 use crate::upstream::client::{BackendCallError, RejectionError};
 
 /// Token rules need their own timeout, because a token is checked before its endpoint's timeout begins.
@@ -67,35 +74,6 @@ const TYPE_NAMES: [&str; 10] = [
     "uint",
 ];
 
-/// The functions of CEL's standard library. KrakenD declares no others.
-const FUNCTIONS: [&str; 25] = [
-    "bool",
-    "bytes",
-    "contains",
-    "double",
-    "duration",
-    "dyn",
-    "endsWith",
-    "getDate",
-    "getDayOfMonth",
-    "getDayOfWeek",
-    "getDayOfYear",
-    "getFullYear",
-    "getHours",
-    "getMilliseconds",
-    "getMinutes",
-    "getMonth",
-    "getSeconds",
-    "int",
-    "matches",
-    "size",
-    "startsWith",
-    "string",
-    "timestamp",
-    "type",
-    "uint",
-];
-
 /// The CEL environment: the standard library, with `matches` accepting Go's regular expressions.
 static CEL_ENV: LazyLock<Arc<Env>> = LazyLock::new(|| {
     let mut env = Env::stdlib();
@@ -106,6 +84,7 @@ static CEL_ENV: LazyLock<Arc<Env>> = LazyLock::new(|| {
         env.add_macro(rewrite)
             .expect("the standard library has no macro of this name");
     }
+    conversions::declare(&mut env);
     Arc::new(env)
 });
 
@@ -132,92 +111,6 @@ fn translate_pattern(
     Ok(None)
 }
 
-pub fn check(options: &JsonValue, diagnostics: &mut Diagnostics) {
-    let Some(all) = options.as_array() else {
-        return diagnostics.unprotected(
-            "",
-            "nothing is checked: the options must be a list of objects with a \"check_expr\"",
-        );
-    };
-    for (index, entry) in all.iter().enumerate() {
-        let pointer = format!("/{index}/check_expr");
-        let Some(source) = entry.get("check_expr").and_then(JsonValue::as_str) else {
-            diagnostics.unprotected(
-                format!("/{index}"),
-                "this entry checks nothing: it has no \"check_expr\", which must be a string",
-            );
-            continue;
-        };
-        match compile(source, &VARIABLES) {
-            Ok(program) => check_references(source, &program, pointer, diagnostics),
-            Err(reason) => diagnostics.error(pointer, reason),
-        }
-    }
-}
-
-/// Reports an expression that is never evaluated, or that uses a function or variable which is unavailable when it is evaluated.
-fn check_references(
-    source: &str,
-    program: &Program,
-    pointer: String,
-    diagnostics: &mut Diagnostics,
-) {
-    let references = program.references();
-    let is_unknown =
-        |name: &&str| name.starts_with(char::is_alphabetic) && !FUNCTIONS.contains(name);
-    if let Some(name) = references.functions().into_iter().filter(is_unknown).min() {
-        let message = format!(
-            "{name:?} is not a function of CEL's standard library: KrakenD skips this expression, and the embedded gateway rejects every request that needs it"
-        );
-        return diagnostics.unprotected(pointer, message);
-    }
-    let stages = stages(source);
-    let is_missing_in = |stage: &str, name: &str| name != "now" && !name.starts_with(stage);
-    let used = VARIABLES
-        .into_iter()
-        .filter(|it| references.has_variable(it));
-    let mut pairs = used.flat_map(|name| stages.iter().map(move |stage| (*stage, name)));
-    if stages.is_empty() {
-        let message =
-            "the expression mentions none of req_…, resp_… and JWT, so KrakenD never evaluates it";
-        diagnostics.unprotected(pointer, message);
-    } else if let Some((stage, name)) = pairs.find(|it| is_missing_in(it.0, it.1)) {
-        let message = format!(
-            "the expression contains {stage:?}, so it is also evaluated where {name} does not exist, and rejects valid requests; write separate expressions for the token, the request and the response"
-        );
-        diagnostics.suspicious(pointer, message);
-    }
-}
-
-/// Returns the stages in which an expression is evaluated. KrakenD decides by substring search.
-fn stages(source: &str) -> Vec<&'static str> {
-    let all = [REQUEST_STAGE, RESPONSE_STAGE, TOKEN_STAGE].into_iter();
-    all.filter(|stage| source.contains(stage)).collect()
-}
-
-/// Whether only the token check evaluates an expression.
-pub fn is_token_rule(source: &str) -> bool {
-    stages(source) == [TOKEN_STAGE]
-}
-
-/// Whether an expression accepts a successful response whose body was not decoded. `None` if it does not read `resp_data`.
-pub fn passes_without_data(source: &str) -> Option<bool> {
-    let program = compile(source, &VARIABLES).ok()?;
-    if !program.references().has_variable("resp_data") {
-        return None;
-    }
-    // Only a response with a body has a status in expressions.
-    let mut response = ProxyResponse::from_data(LazyJson::empty_object());
-    response.body = Some(GatewayBody::full(Bytes::new()));
-    let now = now();
-    let mut bindings = bind(|name| response_variable(name, &response, &now));
-    bindings.push((RESPONSE_DATA, response_data_to_cel(b"{}")));
-    Some(matches!(
-        CelRule::new(&program, &VARIABLES).evaluate(&bindings),
-        Ok(Value::Bool(true))
-    ))
-}
-
 fn bind(value: impl Fn(&str) -> Option<Value>) -> VariableBindings {
     let names = VARIABLES.into_iter();
     names
@@ -227,9 +120,33 @@ fn bind(value: impl Fn(&str) -> Option<Value>) -> VariableBindings {
 
 /// The rules of one stage: token, request or response.
 struct CelRuleSet {
-    rules: Vec<CelRule>,
+    rules: Vec<StageRule>,
     workers: Workers,
     log: PrefixedLog,
+}
+
+struct StageRule {
+    rule: CelRule,
+    numbers: NumberTypes,
+}
+
+/// The data of a response or a token, which each rule gets with its own [`NumberTypes`].
+enum RuleData {
+    None,
+    Response(Bytes),
+    Claims(JsonValue),
+}
+
+impl StageRule {
+    fn compile(source: &str) -> Result<Self, String> {
+        let program = compile(source, &VARIABLES)?;
+        let numbers = match check_types(&program) {
+            Ok(None) => NumberTypes::AsInKrakend,
+            Ok(Some(_)) | Err(_) => NumberTypes::Integers,
+        };
+        let rule = CelRule::new(&program, &VARIABLES);
+        Ok(Self { rule, numbers })
+    }
 }
 
 impl CelRuleSet {
@@ -242,9 +159,8 @@ impl CelRuleSet {
         let sources = options.as_array().into_iter().flatten();
         let sources = sources.filter_map(|entry| entry.get("check_expr")?.as_str());
         let sources = sources.filter(|source| source.contains(stage));
-        let rules =
-            sources.map(|source| Ok(CelRule::new(&compile(source, &VARIABLES)?, &VARIABLES)));
-        let rules = rules
+        let rules = sources
+            .map(StageRule::compile)
             .collect::<Result<Vec<_>, String>>()
             .map_err(LayerBuildError::InvalidRule)?;
         let workers = Workers::default();
@@ -258,7 +174,7 @@ impl CelRuleSet {
     }
 
     fn reads(&self, variable: &str) -> bool {
-        self.rules.iter().any(|it| it.reads(variable))
+        self.rules.iter().any(|own| own.rule.reads(variable))
     }
 
     /// Converts only the variables that a rule reads.
@@ -266,20 +182,36 @@ impl CelRuleSet {
         bind(|name| self.reads(name).then(|| value(name))?)
     }
 
-    /// The number of the first rule that does not hold. `response_data` is empty unless a rule needs it.
+    /// The number of the first rule that does not hold.
     async fn first_failure(
         self: &Arc<Self>,
         bindings: VariableBindings,
-        response_data: Bytes,
+        data: RuleData,
         deadline: Instant,
     ) -> Result<Option<usize>, BackendCallError> {
         let rules = self.clone();
-        let evaluating = self.workers.validate(response_data, move |data| {
-            let mut bindings = bindings.clone();
-            if !data.is_empty() {
-                bindings.push((RESPONSE_DATA, response_data_to_cel(data)));
-            }
-            (0..rules.rules.len()).find(|number| !rules.holds(*number, &bindings))
+        let body = match &data {
+            RuleData::Response(body) => body.clone(),
+            RuleData::None | RuleData::Claims(_) => Bytes::new(),
+        };
+        let evaluating = self.workers.validate(body, move |body| {
+            let with_data = |numbers| {
+                let mut bindings = bindings.clone();
+                bindings.extend(match &data {
+                    RuleData::None => None,
+                    RuleData::Response(_) => {
+                        Some((RESPONSE_DATA, response_data_to_cel(body, numbers)))
+                    }
+                    RuleData::Claims(claims) => Some(("JWT", json_to_cel(claims, numbers))),
+                });
+                bindings
+            };
+            let as_in_krakend = LazyCell::new(|| with_data(NumberTypes::AsInKrakend));
+            let with_integers = LazyCell::new(|| with_data(NumberTypes::Integers));
+            (0..rules.rules.len()).find(|number| match rules.rules[*number].numbers {
+                NumberTypes::AsInKrakend => !rules.holds(*number, &as_in_krakend),
+                NumberTypes::Integers => !rules.holds(*number, &with_integers),
+            })
         });
         let Ok(result) = timeout_at(deadline, evaluating).await else {
             self.log
@@ -290,7 +222,7 @@ impl CelRuleSet {
     }
 
     fn holds(&self, number: usize, bindings: &VariableBindings) -> bool {
-        let result = self.rules[number].evaluate(bindings);
+        let result = self.rules[number].rule.evaluate(bindings);
         let holds = matches!(result, Ok(Value::Bool(true)));
         let line = format_args!("expression #{number} returned {result:?}");
         if holds {
@@ -331,7 +263,7 @@ impl CelLayer {
         if let Some(rules) = &self.request_rules {
             let bindings = rules.bind(|name| request_variable(name, &request, &now));
             if let Some(number) = rules
-                .first_failure(bindings, Bytes::new(), deadline)
+                .first_failure(bindings, RuleData::None, deadline)
                 .await?
             {
                 let mut rejection = rejection_by_rule(number);
@@ -340,22 +272,17 @@ impl CelLayer {
             }
         }
         let response = self.next.call(request).await?;
-        // KrakenD does not check a partial response.
-        let Some(rules) = self
-            .response_rules
-            .as_ref()
-            .filter(|_| response.errors.is_empty())
-        else {
+        // Unlike KrakenD, this checks a partial response too.
+        let Some(rules) = &self.response_rules else {
             return Ok(response);
         };
         let bindings = rules.bind(|name| response_variable(name, &response, &now));
-        let data = rules
-            .reads(RESPONSE_DATA)
-            .then(|| response.data.to_counted_bytes());
-        match rules
-            .first_failure(bindings, data.unwrap_or_default(), deadline)
-            .await?
-        {
+        let data = if rules.reads(RESPONSE_DATA) {
+            RuleData::Response(response.data.to_counted_bytes())
+        } else {
+            RuleData::None
+        };
+        match rules.first_failure(bindings, data, deadline).await? {
             Some(number) => Err(BackendCallError::Rejected(rejection_by_rule(number))),
             None => Ok(response),
         }
@@ -392,16 +319,12 @@ impl CelTokenRules {
     }
 
     /// Whether a token with these claims passes.
-    pub async fn accepts(&self, claims: &JsonValue) -> bool {
-        let now = now();
-        let bindings = self.0.bind(|name| match name {
-            "JWT" => Some(json_to_cel(claims)),
-            "now" => Some(now.as_str().into()),
-            _ => None,
-        });
+    pub async fn accepts(&self, claims: JsonValue) -> bool {
+        let bindings = self.0.bind(|name| (name == "now").then(|| now().into()));
+        let claims = RuleData::Claims(claims);
         let deadline = Instant::now() + TOKEN_RULE_TIMEOUT;
         matches!(
-            self.0.first_failure(bindings, Bytes::new(), deadline).await,
+            self.0.first_failure(bindings, claims, deadline).await,
             Ok(None)
         )
     }
@@ -413,43 +336,6 @@ mod tests {
 
     use super::*;
     use crate::features::GatewayLog;
-
-    fn messages(options: JsonValue) -> Vec<String> {
-        let mut diagnostics = Diagnostics::default();
-        check(&options, &mut diagnostics);
-        let messages = diagnostics.entries.into_iter();
-        messages
-            .map(|diagnostic| format!("{}: {}", diagnostic.pointer, diagnostic.message))
-            .collect()
-    }
-
-    #[test]
-    fn an_expression_that_could_never_be_evaluated_is_an_error() {
-        let valid = json!([
-            {"check_expr": "int(req_params.Id) % 3 == 0"},
-            {"check_expr": "JWT.roles.exists(r, r == 'a') && timestamp(now).getHours() < 25"}
-        ]);
-        assert_eq!(messages(valid), [""; 0]);
-        for (expression, expected) in [
-            ("req_method ==", "cannot be read"),
-            ("request.method == 'GET'", "is not a known variable"),
-            ("now != ''", "KrakenD never evaluates it"),
-            (
-                "req_method.lowerAscii() == 'get'",
-                "\"lowerAscii\" is not a function",
-            ),
-            ("JWT.sub == req_params.Id", "where JWT does not exist"),
-            ("JWT.required", "contains \"req\""),
-        ] {
-            let messages = messages(json!([{"check_expr": expression}]));
-            assert!(
-                messages.len() == 1 && messages[0].contains(expected),
-                "{messages:?}"
-            );
-        }
-        assert_eq!(messages(json!([{}])).len(), 1);
-        assert_eq!(messages(json!({"check_expr": "true"})).len(), 1);
-    }
 
     #[tokio::test]
     async fn a_token_passes_only_if_all_token_rules_hold() {
@@ -464,11 +350,11 @@ mod tests {
             .unwrap();
         assert!(
             checks
-                .accepts(&json!({"roles": ["a", "b"], "level": 2}))
+                .accepts(json!({"roles": ["a", "b"], "level": 2}))
                 .await
         );
-        assert!(!checks.accepts(&json!({"roles": ["a"], "level": 2})).await);
-        assert!(!checks.accepts(&json!({"roles": ["a", "b"]})).await);
+        assert!(!checks.accepts(json!({"roles": ["a"], "level": 2})).await);
+        assert!(!checks.accepts(json!({"roles": ["a", "b"]})).await);
         assert!(
             CelTokenRules::from_options(&json!([]), log)
                 .unwrap()

@@ -1,18 +1,10 @@
 //! A compiled expression whose loops can be interrupted. Nested comprehensions take time quadratic or worse in their input.
 
-use std::mem::take;
+use cel::common::ast::IdedExpr;
+use cel::{Context, ResolveResult, Value};
 
-use cel::common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr, IdedExpr, operators};
-use cel::common::types::CelBool;
-use cel::common::value::CowVal;
-use cel::context::VariableResolver;
-use cel::{Context, Program, ResolveResult, Value};
-
-use super::{CEL_ENV, TYPE_NAMES};
+use super::{CEL_ENV, TYPE_NAMES, conversions};
 use crate::base::interrupt;
-
-/// A variable that is always true, and that no source text can name.
-const CHECKPOINT: &str = "@checkpoint";
 
 /// The values of variables, by name.
 pub(super) type VariableBindings = Vec<(&'static str, Value)>;
@@ -23,8 +15,11 @@ pub(super) struct CelRule {
 }
 
 /// Fails if the expression cannot be read, or names a variable other than these.
-pub(super) fn compile(source: &str, variables: &[&str]) -> Result<Program, String> {
-    let program = CEL_ENV.compile(source);
+pub(super) fn compile(source: &str, variables: &[&str]) -> Result<IdedExpr, String> {
+    let program = CEL_ENV
+        .parser()
+        .enable_ident_escape_syntax(true)
+        .parse(source);
     let program = program.map_err(|errors| format!("the expression cannot be read: {errors}"))?;
     // A variable that a macro binds is one of the macro's leading arguments: `roles.exists(r, r == "a")`.
     let compact: String = source.split_whitespace().collect();
@@ -46,11 +41,11 @@ pub(super) fn compile(source: &str, variables: &[&str]) -> Result<Program, Strin
 }
 
 impl CelRule {
-    pub fn new(program: &Program, variables: &[&'static str]) -> Self {
+    pub fn new(program: &IdedExpr, variables: &[&'static str]) -> Self {
         let references = program.references();
         let variables = variables.iter().copied();
-        let mut expression = program.expression().clone();
-        add_checkpoints(&mut expression);
+        let mut expression = program.clone();
+        conversions::rewrite(&mut expression);
         Self {
             expression,
             variables: variables.filter(|it| references.has_variable(it)).collect(),
@@ -63,7 +58,7 @@ impl CelRule {
 
     pub fn evaluate(&self, bindings: &VariableBindings) -> ResolveResult {
         let mut context = Context::with_env(CEL_ENV.clone());
-        context.set_variable_resolver(&CheckpointResolver);
+        context.set_interrupt(&checkpoint);
         for (name, value) in bindings.iter().filter(|it| self.reads(it.0)) {
             context.add_variable_from_value(*name, value.clone());
         }
@@ -71,80 +66,10 @@ impl CelRule {
     }
 }
 
-struct CheckpointResolver;
-
-impl VariableResolver for CheckpointResolver {
-    fn resolve<'b>(&'b self, variable: &str) -> Option<CowVal<'b, 'b>> {
-        (variable == CHECKPOINT).then(|| {
-            interrupt::checkpoint();
-            CowVal::owned(CelBool::from(true))
-        })
-    }
-}
-
-fn add_checkpoints(expression: &mut IdedExpr) {
-    match &mut expression.expr {
-        Expr::Call(call) => {
-            let target = call.target.as_deref_mut().into_iter();
-            target.chain(&mut call.args).for_each(add_checkpoints);
-        }
-        Expr::List(list) => list.elements.iter_mut().for_each(add_checkpoints),
-        Expr::Select(select) => add_checkpoints(&mut select.operand),
-        Expr::Map(map) => {
-            for entry in &mut map.entries {
-                if let EntryExpr::MapEntry(entry) = &mut entry.expr {
-                    add_checkpoints(&mut entry.key);
-                    add_checkpoints(&mut entry.value);
-                }
-            }
-        }
-        Expr::Comprehension(comprehension) => {
-            add_checkpoints(&mut comprehension.iter_range);
-            add_checkpoints(&mut comprehension.loop_step);
-            add_checkpoint_to_loop(comprehension);
-        }
-        _ => {}
-    }
-}
-
-/// The interpreter builds the lists of `map` and `filter` in linear time only if their loop condition is a literal, so these get
-/// the checkpoint in their step.
-fn add_checkpoint_to_loop(comprehension: &mut ComprehensionExpr) {
-    let guard = |condition: &mut IdedExpr| {
-        *condition = call(
-            operators::LOGICAL_AND,
-            [variable(CHECKPOINT), take(condition)],
-        );
-    };
-    let step = &mut comprehension.loop_step;
-    if !matches!(comprehension.loop_cond.expr, Expr::Literal(_)) {
-        guard(&mut comprehension.loop_cond);
-    } else if let Expr::Call(conditional) = &mut step.expr
-        && conditional.func_name == operators::CONDITIONAL
-        && let Some(condition) = conditional.args.first_mut()
-    {
-        guard(condition);
-    } else {
-        let unchanged = variable(&comprehension.accu_var);
-        *step = call(
-            operators::CONDITIONAL,
-            [variable(CHECKPOINT), take(step), unchanged],
-        );
-    }
-}
-
-fn variable(name: &str) -> IdedExpr {
-    let expr = Expr::Ident(name.to_owned());
-    IdedExpr { id: 0, expr }
-}
-
-fn call(operator: &str, arguments: impl Into<Vec<IdedExpr>>) -> IdedExpr {
-    let expr = Expr::Call(CallExpr {
-        func_name: operator.to_owned(),
-        target: None,
-        args: arguments.into(),
-    });
-    IdedExpr { id: 0, expr }
+/// An interrupt unwinds from here, so the interpreter never has to stop by itself.
+fn checkpoint() -> bool {
+    interrupt::checkpoint();
+    false
 }
 
 #[cfg(test)]
@@ -166,7 +91,7 @@ mod tests {
             "JWT.filter(x, x < 2).size() == 2",
             "[JWT].all(l, {'a': [l.all(x, x < 200)]}.a[0])",
         ] {
-            let rule = CelRule::new(&CEL_ENV.compile(source).unwrap(), &["JWT"]);
+            let rule = CelRule::new(&compile(source, &["JWT"]).unwrap(), &["JWT"]);
             assert_eq!(rule.evaluate(&bindings), Ok(true.into()), "{source}");
             let overdue = InterruptTrigger::Deadline(Instant::now());
             assert_eq!(
@@ -174,6 +99,32 @@ mod tests {
                 None,
                 "{source}"
             );
+        }
+    }
+
+    #[test]
+    fn conversions_and_tests_for_members_decide_as_in_krakend() {
+        for (source, expected) in [
+            ("duration('20m400d') < duration('1h')", None),
+            ("duration('1e3s') > duration('+1µs')", None),
+            ("duration('1.5h') > duration('+1µs')", Some(true)),
+            (
+                "timestamp('2026-03-02T01:00:00+10:00').getDayOfWeek() == 0",
+                Some(true),
+            ),
+            ("timestamp('2026-03-02 01:00:00Z') > timestamp(0)", None),
+            ("double('1e999') > 1.0", None),
+            ("uint('+5') == 5u", None),
+            ("bool('T') && uint(5) == 5u", Some(true)),
+            ("has({'a': null}.a.b)", Some(false)),
+            ("has({'a': {'x-b': 1}}.a.`x-b`)", Some(true)),
+            ("has({'a': [1]}.a.b)", None),
+            ("has({'a': {}}.a.b) || has({'a': 1}.a.b)", Some(false)),
+            ("has({'a': 1}.c.b)", None),
+        ] {
+            let rule = CelRule::new(&compile(source, &[]).unwrap(), &[]);
+            let result = rule.evaluate(&Vec::new());
+            assert_eq!(result.ok(), expected.map(Value::Bool), "{source}");
         }
     }
 }

@@ -6,13 +6,16 @@
 
 use std::borrow::Cow;
 use std::cell::Cell;
+use std::collections::HashSet;
 use std::iter::Map;
 use std::panic::resume_unwind;
 
 use jsonschema::JsonType;
-use jsonschema::json::{Array, Json, JsonText, JsonTextNode, Node, NodeIdentity, Object};
+use jsonschema::json::{Array, Json, JsonText, JsonTextNode, Node, NodeIdentity, Object, unique};
+use jsonschema_value::LazyInstance;
 use serde_json::Value;
 
+use super::sent_number::SentNumber;
 use crate::base::interrupt::{self, checkpoint};
 
 /// The memory that the errors of one body may use, in addition to the size of one copy of the body.
@@ -109,7 +112,7 @@ impl Json for MeteredJson {
 impl<'a> Node<'a, MeteredJson> for ValueNode<'a> {
     type Object = MeteredNode<TextObject<'a>>;
     type Array = MeteredNode<TextArray<'a>>;
-    type Number = <JsonTextNode<'a> as Node<'a, JsonText>>::Number;
+    type Number = SentNumber<'a>;
 
     fn as_object(&self) -> Option<Self::Object> {
         self.0.as_object().map(MeteredNode)
@@ -124,7 +127,11 @@ impl<'a> Node<'a, MeteredJson> for ValueNode<'a> {
     }
 
     fn as_number(&self) -> Option<Self::Number> {
-        self.0.as_number()
+        let nearest = self.0.as_number()?;
+        let LazyInstance::Deferred { bytes, .. } = self.0.lazy_value() else {
+            return None;
+        };
+        Some(SentNumber::new(str::from_utf8(bytes).ok()?, nearest))
     }
 
     fn as_boolean(&self) -> Option<bool> {
@@ -148,7 +155,15 @@ impl<'a> Node<'a, MeteredJson> for ValueNode<'a> {
     }
 
     fn equals_value(&self, expected: &Value) -> bool {
-        self.0.equals_value(expected)
+        // The schema's own numbers are rounded beyond 64 bits, so those cannot be told apart.
+        let is_comparable = expected
+            .as_f64()
+            .is_some_and(|number| number.abs() < u64::MAX as f64);
+        let is_rounded = || {
+            self.as_number()
+                .is_some_and(|number| number.if_rounded().is_some())
+        };
+        self.0.equals_value(expected) && !(is_comparable && is_rounded())
     }
 
     /// The validator calls this for each error.
@@ -203,6 +218,21 @@ impl<'a> Array<'a, MeteredJson> for MeteredNode<TextArray<'a>> {
     }
 
     fn is_unique(&self) -> bool {
-        self.0.is_unique()
+        if self.0.is_unique() {
+            return true;
+        }
+        let mut rounded = HashSet::new();
+        let mut others = Vec::new();
+        for element in self.elements() {
+            match element.as_number().and_then(|number| number.if_rounded()) {
+                Some(exact) => {
+                    if !rounded.insert(exact) {
+                        return false;
+                    }
+                }
+                None => others.push(element.0),
+            }
+        }
+        !rounded.is_empty() && unique::is_unique(&Vec::from_iter(others.iter().map(Node::to_value)))
     }
 }

@@ -4,6 +4,7 @@ mod formats;
 mod keywords;
 mod metered_json;
 mod patterns;
+mod sent_number;
 
 use std::sync::Arc;
 
