@@ -117,6 +117,10 @@ seed: 192.168.1.100:7000
 # Milliseconds from which a successful request is sampled as slow.
 #slow_request_ms: 1000
 
+# The proxies that may name a client's address in X-Forwarded-For, or `none` if clients connect directly. A limit or filter by
+# address needs this, or the configuration's `router.trusted_proxies`, which takes precedence.
+#trusted_proxies: [10.0.0.0/24]
+
 # Addresses or networks of the load balancers that speak the PROXY protocol. Default: none.
 #proxy_protocol_from: [10.0.0.0/24]
 

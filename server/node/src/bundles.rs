@@ -262,7 +262,7 @@ impl BundleResolver {
             let preview = template.and_then(|manifest| TemplateRecord::preview(document, manifest));
             ineffective::bypassed(preview.as_deref().unwrap_or(document), &served)
         });
-        gaps.extend_from_slice(&without_effect);
+        gaps.extend(without_effect);
         for line in ineffective::describe(&gaps).lines() {
             tracing::error!("NOT PROTECTED: {line}");
         }
@@ -270,8 +270,9 @@ impl BundleResolver {
             return Ok(resolved_version);
         }
         // Released nodes serve the other gaps, and must still start after an upgrade. Only rollouts refuse those.
-        if record.is_some() && !without_effect.is_empty() {
-            return Err(refusal(ineffective::describe(&without_effect)));
+        let fatal = ineffective::describe(gaps.iter().filter(|gap| gap.prevents_start));
+        if record.is_some() && !fatal.is_empty() {
+            return Err(refusal(fatal));
         }
         resolved_version.ineffective = gaps.into();
         Ok(resolved_version)

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use krakend_bundle::{depends_on_node_values, has_reference};
 use krakend_document::bypassed_protections;
-use krakend_gateway::{CheckStrictness, Finding, check_new_before_krakend};
+use krakend_gateway::{CheckStrictness, Finding, NO_EFFECT, check_new_before_krakend};
 
 /// A protection that the publisher wrote and this node does not apply.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -13,7 +13,12 @@ pub struct ProtectionGap {
     /// Identifies the gap across versions.
     pub subject: String,
     message: String,
+    /// Whether a template's version that has it must not start. Otherwise only a rollout refuses it.
+    pub prevents_start: bool,
 }
+
+/// Release 0.4 has stored versions with these gaps, and those must still start.
+const TOLERATED_AT_START: [&str; 3] = [NO_EFFECT, "unfilled-variable", "unrendered-template"];
 
 /// The ineffective protections of `document` that were not yet known when `published` was checked.
 pub fn protections(published: &[u8], document: &[u8]) -> Vec<ProtectionGap> {
@@ -25,6 +30,7 @@ pub fn protections(published: &[u8], document: &[u8]) -> Vec<ProtectionGap> {
         findings.retain(|finding| !known.contains(&finding.message));
     }
     let gaps = findings.into_iter().map(|finding| ProtectionGap {
+        prevents_start: !TOLERATED_AT_START.contains(&finding.code),
         subject: finding.subject,
         message: finding.message,
     });
@@ -39,6 +45,7 @@ pub fn bypassed(published: &[u8], document: &[u8]) -> Vec<ProtectionGap> {
     let gaps = bypassed.into_iter().map(|protection| ProtectionGap {
         message: format!("some requests escape {protection}"),
         subject: protection,
+        prevents_start: false,
     });
     gaps.collect()
 }

@@ -1,5 +1,6 @@
 //! Loads a configuration file from this machine, for `run`, for `check` and for a node's `config` setting.
 
+mod closed_endpoints;
 mod ignored_features;
 mod reload;
 
@@ -15,6 +16,7 @@ use krakend_settings::TextEncodingError;
 
 use crate::flexible::{self, TemplateError, TemplateSubstitutions};
 
+pub(crate) use closed_endpoints::check_target;
 pub use reload::LocalConfigFile;
 pub(crate) use reload::replace_candidate_path;
 
@@ -136,7 +138,7 @@ impl LocalConfig {
         {
             let (path, text) = (path.display(), self.describe(summary));
             if summary.first.drops_protection {
-                tracing::error!("NOT PROTECTED: {path}, {text}");
+                tracing::error!("CLOSED WITH 503: {path}, {text}");
             } else {
                 tracing::warn!("{path}, {text}");
             }

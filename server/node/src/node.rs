@@ -84,6 +84,7 @@ async fn run_with_notifier(
     if settings.opens_debug_endpoint {
         overrides.open_debug_endpoint();
     }
+    overrides.trust_proxies(settings.trusted_proxies.as_deref());
     let bundles = BundleResolver::new(&settings, overrides);
     let runtime = start_gateway(&settings, &store, &bundles, local_document).await?;
     runtime.sampler().enable(settings.request_samples);

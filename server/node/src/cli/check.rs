@@ -12,9 +12,9 @@ use krakend_log::{print_stderr, redact};
 
 use super::EXIT_FAILURE;
 use crate::listen::listen_address;
-use crate::local_config::{LocalConfig, replace_candidate_path};
+use crate::local_config::{LocalConfig, check_target, replace_candidate_path};
 use crate::runtime::{ApplyError, ConfigOverrides, KrakendBinary};
-use crate::settings::GatewayChoice;
+use crate::settings::{GatewayChoice, parse_trusted_proxies};
 
 /// Warnings about things that KrakenD's schema allows. They do not fail a lint, so a Dockerfile that lints with KrakenD keeps
 /// building.
@@ -73,6 +73,9 @@ pub struct CheckArgs {
     /// Path to the KrakenD binary, if it is not on the PATH
     #[arg(long, value_name = "FILE", env = "KRAKEND_NODE_KRAKEND_BIN")]
     krakend_bin: Option<PathBuf>,
+    /// Addresses or networks of the proxies that may name a client's address, or `none`, unless the file's router lists its own
+    #[arg(long, value_name = "NETWORKS", env = "KRAKEND_NODE_TRUSTED_PROXIES")]
+    trusted_proxies: Vec<String>,
     /// Extra arguments, which are ignored as in KrakenD.
     #[arg(hide = true)]
     ignored: Vec<String>,
@@ -126,7 +129,9 @@ pub async fn check(arguments: &CheckArgs) -> ExitCode {
 
 /// Returns the warnings of a file that passes.
 async fn check_file(path: &Path, arguments: &CheckArgs) -> Result<Vec<String>, CheckError> {
-    let overrides = ConfigOverrides::from_environment().map_err(stage_error("parsing"))?;
+    let mut overrides = ConfigOverrides::from_environment().map_err(stage_error("parsing"))?;
+    let proxies = parse_trusted_proxies(&arguments.trusted_proxies);
+    overrides.trust_proxies(proxies.map_err(stage_error("parsing"))?.as_deref());
     let program = arguments.krakend_bin.as_deref();
     let local = LocalConfig::load(path, program).map_err(stage_error("parsing"))?;
     let document = overrides.apply(&local.document);
@@ -136,13 +141,11 @@ async fn check_file(path: &Path, arguments: &CheckArgs) -> Result<Vec<String>, C
     local
         .refuse_ignored_features(&document, krakend_version)
         .map_err(|refusal| stage_error("validating")(refusal.text))?;
-    let strictness = match krakend {
-        Some(krakend) => {
-            check_with_krakend(&krakend, path, &document).await?;
-            CheckStrictness::Lenient
-        }
-        None => CheckStrictness::Strict,
-    };
+    if let Some(krakend) = &krakend {
+        check_with_krakend(krakend, path, &document).await?;
+    }
+    let target = check_target(krakend_version);
+    let strictness = target.strictness;
     let template_warnings = local.template_warnings().into_iter();
     let mut warnings: Vec<String> = template_warnings
         .map(|it| format!("warning: {it}"))
@@ -161,7 +164,7 @@ async fn check_file(path: &Path, arguments: &CheckArgs) -> Result<Vec<String>, C
         };
         stage_error(stage)(lines.collect::<Vec<_>>().join("\n"))
     };
-    let (config, report) = parse(&document, strictness).map_err(|it| rejected(&it))?;
+    let (config, report) = parse(&document, target).map_err(|it| rejected(&it))?;
     let files = check_files(&document, strictness, &|path| WorkingDirectory.read(path));
     if files.has_errors() {
         return Err(rejected(&files));
@@ -173,6 +176,7 @@ async fn check_file(path: &Path, arguments: &CheckArgs) -> Result<Vec<String>, C
             .map(|kind| local.describe(kind))
             .collect()
     };
+    fail_on("validating", findings(&|kind| kind.first.drops_protection))?;
     let schema_file = arguments
         .lint_schema
         .as_deref()

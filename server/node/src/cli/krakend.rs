@@ -41,6 +41,7 @@ pub struct KrakendCli {
 }
 
 #[derive(Subcommand)]
+#[expect(clippy::large_enum_variant, reason = "it is parsed once")]
 pub enum KrakendCommand {
     #[command(flatten)]
     Gateway(GatewayCommand),

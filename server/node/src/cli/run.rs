@@ -21,6 +21,7 @@ use crate::runtime::{
     self, ApplyError, ConfigOverrides, LimitSettings, RebindPolicy, RuntimeOptions,
 };
 use crate::settings::{GatewayChoice, PartialSettings};
+use crate::settings::{parse_networks, parse_trusted_proxies};
 
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(30);
 
@@ -55,6 +56,9 @@ pub struct RunArgs {
         env = "KRAKEND_NODE_PROXY_PROTOCOL_FROM"
     )]
     proxy_protocol_from: Vec<String>,
+    /// Addresses or networks of the proxies that may name a client's address, or `none`, unless the file's router lists its own
+    #[arg(long, value_name = "NETWORKS", env = "KRAKEND_NODE_TRUSTED_PROXIES")]
+    trusted_proxies: Vec<String>,
     /// Log format: text or json [default: text]
     #[arg(long, ignore_case = true, env = "KRAKEND_NODE_LOG_FORMAT")]
     log_format: Option<LogFormat>,
@@ -90,6 +94,10 @@ pub async fn run(arguments: RunArgs) -> ExitCode {
         Ok(overrides) => overrides,
         Err(error) => return report_parse_error(path, &error.to_string()),
     };
+    match parse_trusted_proxies(&arguments.trusted_proxies) {
+        Ok(networks) => overrides.trust_proxies(networks.as_deref()),
+        Err(error) => return report_invalid_settings(&error.to_string()),
+    }
     if arguments.debug > 0 {
         overrides.open_debug_endpoint();
     }
@@ -149,6 +157,7 @@ async fn join_fleet(arguments: RunArgs) -> ExitCode {
         send_timeout_s: arguments.limits.send_timeout_s,
         dns_max_stale_s: arguments.limits.dns_max_stale_s,
         proxy_protocol_from: Some(arguments.proxy_protocol_from).filter(|it| !it.is_empty()),
+        trusted_proxies: Some(arguments.trusted_proxies).filter(|texts| !texts.is_empty()),
         ..PartialSettings::default()
     };
     let file = std::env::var_os("KRAKEND_NODE_SETTINGS").filter(|it| !it.is_empty());
@@ -205,7 +214,8 @@ async fn serve(
     options.revocations = Some(path.with_added_extension("revoked-tokens"));
     options.drain_timeout = SHUTDOWN_GRACE;
     options.connection_limits = arguments.limits.install();
-    options.proxy_protocol_from = crate::settings::parse_networks(&arguments.proxy_protocol_from)?;
+    options.proxy_protocol_from =
+        parse_networks("proxy_protocol_from", &arguments.proxy_protocol_from)?;
     options.overrides = overrides;
     options.queues_until_configured = true;
     options.rebind = match port {
@@ -214,8 +224,8 @@ async fn serve(
     };
     let gateway = runtime::start(options).await?;
     file.log_warnings(gateway.as_ref());
-    let applied = match config.require_support(gateway.as_ref()).await {
-        Ok(()) => gateway.apply(document).await,
+    let applied = match config.servable_document(gateway.as_ref()).await {
+        Ok(document) => gateway.apply(&document).await,
         Err(refusal) => Err(refusal.into()),
     };
     match applied {

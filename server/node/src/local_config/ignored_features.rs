@@ -5,7 +5,7 @@ use krakend_gateway::{ConfigReport, ServingEdition, ignored_features};
 
 use super::LocalConfig;
 use crate::disk::run_blocking;
-use crate::runtime::{ConfigRefusedError, EngineKind, GatewayRuntime};
+use crate::runtime::ConfigRefusedError;
 
 impl LocalConfig {
     /// `document` has the overrides applied. `krakend_version` is `None` for the embedded gateway.
@@ -26,18 +26,5 @@ impl LocalConfig {
         let report = ConfigReport::from_ignored_features(features, document);
         let text = self.describe_all(&report);
         Err(ConfigRefusedError { text })
-    }
-
-    /// Like [`Self::refuse_ignored_features`], for the active engine of `runtime`.
-    pub(crate) async fn require_support(
-        &self,
-        runtime: &dyn GatewayRuntime,
-    ) -> Result<(), ConfigRefusedError> {
-        let krakend_version = match runtime.kind().engine() {
-            EngineKind::Embedded => None,
-            EngineKind::Krakend => Some(runtime.krakend_version().await?),
-        };
-        let document = runtime.overrides().apply(&self.document);
-        self.refuse_ignored_features(&document, krakend_version.as_deref())
     }
 }

@@ -1,22 +1,23 @@
 //! Serves a local configuration file, and reloads it with the same checks as a published version.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use krakend_gateway::{CheckStrictness, check, dropped_protections};
+use krakend_gateway::{CheckTarget, acceptance_advice, check, protection_gaps};
 use parking_lot::RwLock;
 
-use super::{ConfigLoadError, LocalConfig};
+use super::{ConfigLoadError, LocalConfig, check_target};
 use crate::applier::OrderApplier;
 use crate::disk;
-use crate::runtime::{ApplyError, EngineKind, GatewayRuntime};
+use crate::runtime::{ActiveEngine, ApplyError, GatewayRuntime};
 
 /// The reason why a reload failed or was rejected.
 #[derive(Debug, thiserror::Error)]
 enum ReloadError {
     #[error(transparent)]
     Load(#[from] ConfigLoadError),
-    #[error("{}\nto serve it all the same, restart the gateway", .0.join("\n"))]
+    #[error("{}", .0.join("\n"))]
     Unsafe(Vec<String>),
     #[error(transparent)]
     Gateway(#[from] ApplyError),
@@ -54,7 +55,7 @@ impl LocalConfigFile {
     pub(crate) fn log_warnings(&self, runtime: &dyn GatewayRuntime) {
         if let Some(config) = self.current() {
             let document = runtime.overrides().apply(&config.document);
-            config.log_warnings(&self.path, &check(&document, strictness(runtime)));
+            config.log_warnings(&self.path, &check(&document, target(runtime)));
         }
     }
 
@@ -90,8 +91,8 @@ impl LocalConfigFile {
         applier: Option<&OrderApplier>,
     ) -> Result<(), ReloadError> {
         let config = self.read()?;
-        let supported = config.require_support(runtime).await;
-        supported.map_err(ApplyError::from)?;
+        let document = config.servable_document(runtime).await;
+        let document = document.map_err(ApplyError::from)?;
         if let Some(applier) = applier {
             let required = applier.require_local_enforcement(&config.document).await;
             required.map_err(ApplyError::from)?;
@@ -100,9 +101,7 @@ impl LocalConfigFile {
         if !regressions.is_empty() {
             return Err(ReloadError::Unsafe(regressions));
         }
-        runtime
-            .dry_run(runtime.kind().engine(), &config.document)
-            .await?;
+        runtime.dry_run(runtime.kind().engine(), &document).await?;
         // Applying the same document keeps the KrakenD process, which would miss changed scripts or key sets, so restart it
         // instead.
         let is_same = self
@@ -111,7 +110,7 @@ impl LocalConfigFile {
         if is_same && runtime.rendered_file().is_some() {
             runtime.restart().await?;
         } else {
-            runtime.apply(&config.document).await?;
+            runtime.apply(&document).await?;
         }
         self.set_current(Arc::new(config));
         Ok(())
@@ -134,16 +133,20 @@ impl LocalConfigFile {
             .as_ref()
             .is_some_and(|it| it.substitutions.is_some());
         reasons.extend(next.template_error.clone().filter(|_| was_rendered));
-        let known = current
-            .as_ref()
-            .map(|it| dropped_protections(&runtime.overrides().apply(&it.document)))
-            .unwrap_or_default();
+        let subjects = |config: &LocalConfig| {
+            let document = runtime.overrides().apply(&config.document);
+            let gaps = protection_gaps(&document, target(runtime).gateways);
+            BTreeSet::from_iter(gaps.into_iter().map(|gap| gap.subject))
+        };
+        let added = &subjects(next) - &current.as_deref().map(subjects).unwrap_or_default();
         let document = runtime.overrides().apply(&next.document);
-        let added = &dropped_protections(&document) - &known;
         if !added.is_empty() {
-            let findings = check(&document, strictness(runtime)).findings;
+            let findings = check(&document, target(runtime)).findings;
             let findings = findings.iter().filter(|it| added.contains(&it.subject));
-            reasons.extend(findings.map(ToString::to_string));
+            reasons.extend(
+                findings
+                    .map(|finding| format!("{finding} ({})", acceptance_advice(&finding.subject))),
+            );
             if reasons.is_empty() {
                 reasons.extend(added);
             }
@@ -160,10 +163,10 @@ impl LocalConfigFile {
     }
 }
 
-fn strictness(runtime: &dyn GatewayRuntime) -> CheckStrictness {
-    match runtime.kind().engine() {
-        EngineKind::Embedded => CheckStrictness::Strict,
-        EngineKind::Krakend => CheckStrictness::Lenient,
+fn target(runtime: &dyn GatewayRuntime) -> CheckTarget {
+    match runtime.kind() {
+        ActiveEngine::Embedded => check_target(None),
+        ActiveEngine::Krakend { version } => check_target(Some(&version)),
     }
 }
 

@@ -50,19 +50,20 @@ pub(super) async fn serve_local(
         }
         return Ok(());
     };
-    let document = &config.document;
-    let supported = config.require_support(runtime).await;
+    let servable = config.servable_document(runtime).await;
     if settings.seeds.is_empty() {
         // An error is fatal for a standalone node, which will never receive another configuration.
-        supported?;
-        runtime.apply(document).await?;
+        runtime.apply(&servable?).await?;
         tracing::info!("serving the local configuration");
         return Ok(());
     }
-    if let Err(error) = supported {
-        tracing::error!("cannot start the local configuration: {error}");
-        return Ok(());
-    }
+    let document = match &servable {
+        Ok(document) => document,
+        Err(error) => {
+            tracing::error!("cannot start the local configuration: {error}");
+            return Ok(());
+        }
+    };
     // The file in a container image may be outdated. If new pods became ready with it, they would replace every pod that serves
     // the fleet's version.
     let timeout = if is_pod && !settings.config_fallback {
@@ -76,7 +77,7 @@ pub(super) async fn serve_local(
             .then_some(ACCESS_LIST_TIMEOUT)
     };
     if let Some(timeout) = timeout {
-        let (applier, document) = (applier.clone(), document.to_vec());
+        let (applier, document) = (applier.clone(), document.clone());
         tokio::spawn(async move {
             if let Err(error) = applier.serve_once_fleet_is_empty(&document, timeout).await {
                 tracing::error!("cannot start the local configuration: {error}");

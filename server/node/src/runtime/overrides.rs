@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use krakend_gateway::{CheckStrictness, check, coerce_like_krakend};
+use krakend_forwarded::IpNet;
+use krakend_gateway::{CheckStrictness, check, coerce_like_krakend, node_members};
 use serde_json::{Map, Value};
 
 const PREFIX: &str = "KRAKEND_";
@@ -79,6 +80,34 @@ impl ConfigOverrides {
             text: "true".into(),
             path: vec!["debug_endpoint".into()],
             value: true.into(),
+        });
+    }
+
+    /// Adds the node's setting `trusted_proxies`, which counts in a document that names none.
+    pub fn trust_proxies(&mut self, networks: Option<&[IpNet]>) {
+        let Some(networks) = networks else {
+            return;
+        };
+        let listed = Vec::from_iter(networks.iter().map(ToString::to_string));
+        self.0.push(ConfigOverride {
+            variable: node_members::PROXIES_SETTING.into(),
+            text: if listed.is_empty() {
+                "none".into()
+            } else {
+                listed.join(",")
+            },
+            path: vec![node_members::TRUSTED_PROXIES.into()],
+            value: listed.into(),
+        });
+    }
+
+    /// Adds the indexes of the endpoints that respond with 503.
+    pub(crate) fn close_endpoints(&mut self, indexes: Vec<usize>) {
+        self.0.push(ConfigOverride {
+            variable: String::new(),
+            text: String::new(),
+            path: vec![node_members::CLOSED_ENDPOINTS.into()],
+            value: indexes.into(),
         });
     }
 

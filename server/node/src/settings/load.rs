@@ -107,6 +107,7 @@ impl PartialSettings {
             send_timeout_s: self.send_timeout_s.or(other.send_timeout_s),
             dns_max_stale_s: self.dns_max_stale_s.or(other.dns_max_stale_s),
             proxy_protocol_from: self.proxy_protocol_from.or(other.proxy_protocol_from),
+            trusted_proxies: self.trusted_proxies.or(other.trusted_proxies),
             request_samples: self.request_samples.or(other.request_samples),
             slow_request_ms: self.slow_request_ms.or(other.slow_request_ms),
             retry_max_s: self.retry_max_s.or(other.retry_max_s),
@@ -188,7 +189,11 @@ impl PartialSettings {
                 dns_max_stale_s: self.dns_max_stale_s,
             },
             proxy_protocol_from: diagnostics.value_or_default(super::parse_networks(
+                "proxy_protocol_from",
                 &self.proxy_protocol_from.unwrap_or_default(),
+            )),
+            trusted_proxies: diagnostics.value_or_default(super::parse_trusted_proxies(
+                &self.trusted_proxies.unwrap_or_default(),
             )),
             request_samples: SampleOptions {
                 detail: self

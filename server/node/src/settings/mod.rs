@@ -76,21 +76,29 @@ impl GatewayChoice {
     }
 }
 
-/// Reads `proxy_protocol_from`. Each text may hold several networks, separated by commas or blanks.
+/// Reads `trusted_proxies`. `None` if it is not set, and no network for the word `none`.
+pub(crate) fn parse_trusted_proxies(
+    texts: &[String],
+) -> Result<Option<Vec<krakend_forwarded::IpNet>>, krakend_settings::SettingsError> {
+    match texts {
+        [] => Ok(None),
+        [word] if word.trim().is_empty() => Ok(None),
+        [word] if word.trim().eq_ignore_ascii_case("none") => Ok(Some(Vec::new())),
+        _ => parse_networks("trusted_proxies", texts).map(Some),
+    }
+}
+
+/// Reads the setting `key`. Each text may hold several networks, separated by commas or blanks.
 pub(crate) fn parse_networks(
+    key: &'static str,
     texts: &[String],
 ) -> Result<Vec<krakend_forwarded::IpNet>, krakend_settings::SettingsError> {
     let items = texts
         .iter()
         .flat_map(|it| it.split([',', ' ']))
         .filter(|it| !it.trim().is_empty());
-    let invalid = |text| {
-        load::invalid_value(
-            "proxy_protocol_from",
-            text,
-            "use addresses or networks such as 10.0.0.0/8",
-        )
-    };
+    let invalid =
+        |text| load::invalid_value(key, text, "use addresses or networks such as 10.0.0.0/8");
     items
         .map(|text| krakend_forwarded::parse_network(text.trim()).ok_or_else(|| invalid(text)))
         .collect()
@@ -216,6 +224,10 @@ pub struct PartialSettings {
     #[arg(long, value_name = "NETWORKS")]
     #[serde(deserialize_with = "texts")]
     pub proxy_protocol_from: Option<Vec<String>>,
+    /// Addresses or networks of the proxies that may name a client's address, or `none`, unless the configuration's router lists its own
+    #[arg(long, value_name = "NETWORKS")]
+    #[serde(deserialize_with = "texts")]
+    pub trusted_proxies: Option<Vec<String>>,
     /// Detail of the samples of failed and slow requests: full, routes (no paths or client addresses), or off [default: full]
     #[arg(long, ignore_case = true)]
     #[serde(deserialize_with = "choice")]
@@ -270,6 +282,8 @@ pub struct NodeSettings {
     pub shutdown_grace: Duration,
     pub limits: LimitSettings,
     pub proxy_protocol_from: Vec<krakend_forwarded::IpNet>,
+    /// `None` if the setting is absent, and empty if it trusts nobody.
+    pub trusted_proxies: Option<Vec<krakend_forwarded::IpNet>>,
     pub request_samples: SampleOptions,
     pub retry_max: Duration,
     pub log_format: LogFormat,

@@ -74,7 +74,7 @@ struct LoggedBackend {
     name: BackendName,
 }
 
-/// The backends of all endpoints with one path. The log names no method.
+/// The backends of all endpoints with one path. The log of KrakenD 2 names no method.
 #[derive(Debug, Default)]
 struct LoggedEndpoint {
     path: String,
@@ -160,7 +160,8 @@ impl BackendErrorReader {
             return None;
         }
         let (route, error) = message.split_once("] ")?;
-        let endpoint = self.endpoints.get(route)?;
+        // KrakenD 3 puts the method before the route.
+        let endpoint = self.endpoints.get(&route[route.find('/')?..])?;
         let numbered = error
             .strip_prefix("Error #")
             .and_then(|it| it.split_once(": "));
@@ -356,6 +357,7 @@ mod tests {
                 ),
                 format!(r#"{{"level": "ERROR", "message": "{message}", "module": "KRAKEND"}}"#),
                 format!("{message} [ERROR] 08:50:11"),
+                format!("KRAKEND ERROR: [ENDPOINT: GET /u/:id] {error}"),
                 json!({"lvl": "E", "msg": message}).to_string(),
             ] {
                 let reader = reader();

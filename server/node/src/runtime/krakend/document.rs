@@ -135,7 +135,11 @@ impl KrakendDocument {
     /// Returns the configured rules for determining the client's address. The front proxy applies them and passes the result to
     /// KrakenD, which sends it to backends as the only address in `X-Forwarded-For`.
     pub(crate) fn client_ip_rules(&self) -> ClientIpRules {
-        self.router().map(ClientIpRules::read).unwrap_or_default()
+        let rules = self.router().map(ClientIpRules::read).unwrap_or_default();
+        match self.root.as_object() {
+            Some(root) => rules.with_node_setting(root),
+            None => rules,
+        }
     }
 
     /// Whether KrakenD needs `X-Forwarded-Proto` to know that the front proxy terminated TLS.

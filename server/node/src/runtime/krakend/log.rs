@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use krakend_gateway::without_query_credentials;
 use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tracing::Level;
@@ -99,7 +100,7 @@ pub(crate) async fn capture_output(
 }
 
 fn finish_line(line: &mut Vec<u8>, pid: u32, tail: &ProcessOutputTail) {
-    let text = String::from_utf8_lossy(line).trim_end().to_owned();
+    let text = without_query_credentials(String::from_utf8_lossy(line).trim_end()).into_owned();
     line.clear();
     if let Some(errors) = &tail.errors {
         emit(pid, &text);

@@ -1,6 +1,7 @@
 //! Forwards one request to KrakenD, and replays it once when that is safe.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -10,8 +11,11 @@ use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
 use http_body_util::{Either, Empty, Full};
 use hyper::body::Body;
+use krakend_gateway::node_members::CLOSED_MESSAGE;
 use krakend_gateway::samples::RejectionReason;
-use krakend_gateway::{ConnectionReuse, HttpExchangeError, IncomingBody, ResponseBody};
+use krakend_gateway::{
+    AmbiguousPathError, ConnectionReuse, HttpExchangeError, IncomingBody, ResponseBody,
+};
 
 use super::headers::{prepare_request, strip_hop_by_hop};
 use super::request_tracker::{FrontProxyBody, RequestTracker, TrackedBody};
@@ -44,7 +48,8 @@ async fn forward(
     peer: SocketAddr,
     request: Request<IncomingBody>,
 ) -> Response<FrontProxyBody> {
-    let instance = in_flight.instance();
+    // The response gets the rules of the version that the request began with.
+    let instance = &Arc::clone(in_flight.instance());
     let (mut parts, body) = request.into_parts();
     let client = instance.client_ip_rules.resolve(&parts.headers, peer);
     let routes = instance.routes.as_ref();
@@ -62,6 +67,23 @@ async fn forward(
         && let Err(error) = guard.normalize(routes, &mut parts)
     {
         return local_response(&mut tracker, StatusCode::BAD_REQUEST, &error.to_string());
+    }
+    if endpoint.is_some_and(|endpoint| endpoint.is_closed) {
+        tracker.set_rejection(RejectionReason::ExtraConfig);
+        return local_response(
+            &mut tracker,
+            StatusCode::SERVICE_UNAVAILABLE,
+            CLOSED_MESSAGE,
+        );
+    }
+    if routes
+        .is_some_and(|routes| routes.has_dot_parameter(parts.method.as_str(), parts.uri.path()))
+    {
+        let message = AmbiguousPathError::DotSegment.to_string();
+        return local_response(&mut tracker, StatusCode::BAD_REQUEST, &message);
+    }
+    if let Some(endpoint) = endpoint {
+        endpoint.pin_client_address(&mut parts.headers, peer);
     }
     if let Err(error) = tracker.admit(endpoint, &parts) {
         let mut response = local_response(
@@ -118,7 +140,12 @@ async fn forward(
             _ => sending.await,
         };
         let error = match result {
-            Ok(response) => return from_upstream(response, tracker, in_flight, comparison_sender),
+            Ok(mut response) => {
+                if let Some(endpoint) = endpoint {
+                    endpoint.restrict_caching(response.headers_mut());
+                }
+                return from_upstream(response, tracker, in_flight, comparison_sender);
+            }
             Err(error) => error,
         };
         let port = in_flight.instance().port;
