@@ -76,6 +76,7 @@ alarm_kinds! {
     EndpointsGone "endpoints-gone" Configuration Warning 0 "{share} requests {are|were} for removed endpoints";
     VersionRefused "version-refused" Configuration Warning 0 "{count node} refused a version";
     FeatureIgnored "feature-ignored" Configuration Warning 0 "the gateways {ignore|ignored} a feature of the configuration";
+    ProtectionIneffective "protection-ineffective" Configuration Warning 0 "a protection of the configuration {has|had} no effect";
     NodeNotServing "node-not-serving" Configuration Warning 0 "{nodes are} serving nothing";
     RolloutAwaitingApproval "rollout-awaiting-approval" Configuration Info 0 "the rollout of {subject} {waits|waited} for approval";
     RolloutPaused "rollout-paused" Configuration Warning 0 "the rollout of {subject} {is|was} paused";

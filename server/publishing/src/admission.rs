@@ -9,10 +9,7 @@ use krakend_domain::{
     ClusterState, Digest, FleetName, GatewayKind, NodeCapability, NodeRecord, NodeState,
     PROFILE_LEVEL,
 };
-use krakend_gateway::{
-    ConfigReport, Finding, FindingSeverity, acceptance_advice, dropped_protections,
-    may_have_wildcards,
-};
+use krakend_gateway::{ConfigReport, may_have_wildcards};
 
 use super::{
     AdmissionContext, AdmissionError, PublishError,
@@ -23,13 +20,12 @@ use crate::{
     certificates::warn_of_invalid_certificates,
     document::{parse_manifest, raw_document},
     outages::refuse_new_outages,
+    protection_gaps::new_gaps,
     required_capabilities,
 };
 
 /// An error message names at most this many nodes.
 const MAX_LISTED_NODES: usize = 10;
-/// An error response lists at most this many findings.
-const MAX_LISTED_FINDINGS: usize = 200;
 
 /// Runs all checks on a document that is to be published. Returns its warnings and its digest.
 pub async fn admit<C: AdmissionContext>(
@@ -50,10 +46,14 @@ pub async fn admit<C: AdmissionContext>(
     if !allow_warnings && report.warnings().any(|it| it.drops_protection) {
         let state = Box::pin(context.latest_state()).await?;
         let fleet = fleet.clone();
-        let served = context
-            .run(move || served_ineffective_protections(&state, &fleet))
-            .await?;
-        require_protection(&report, &served)?;
+        let body = body.clone();
+        let checked = report.clone();
+        let find = move || new_gaps(&state, &fleet, &body, &checked);
+        let findings = context.run(find).await?;
+        if !findings.is_empty() {
+            let summary = Vec::new();
+            return Err(PublishError::Invalid(ConfigReport { findings, summary }));
+        }
     }
     if may_have_wildcards(body) {
         let state = Box::pin(context.latest_state()).await?;
@@ -174,48 +174,4 @@ async fn require_unedited_preview<C: AdmissionContext>(
         return Ok(());
     }
     Err(AdmissionError::EditedPreview.into())
-}
-
-/// Returns the ineffective security settings of the versions that the fleet's nodes serve. If no node serves a version, uses the
-/// fleet's serving version.
-fn served_ineffective_protections(state: &ClusterState, fleet: &FleetName) -> BTreeSet<String> {
-    let applied =
-        running_nodes(state, fleet).filter_map(|node| Some(node.applied.as_ref()?.number));
-    let mut numbers: BTreeSet<u64> = applied.collect();
-    if numbers.is_empty() {
-        numbers.insert(state.serving_version(fleet));
-    }
-    let documents = numbers
-        .into_iter()
-        .filter_map(|number| raw_document(state.version(fleet, number)?).ok());
-    documents
-        .flat_map(|document| dropped_protections(&document))
-        .collect()
-}
-
-/// Rejects the document if it has ineffective protections that are not already in `served`. The report's summary has an entry for
-/// each of them.
-fn require_protection<E>(
-    report: &ConfigReport,
-    served: &BTreeSet<String>,
-) -> Result<(), PublishError<E>> {
-    let all = report.summary.iter().map(|kind| &kind.first);
-    let added = all.filter(|it| it.drops_protection && !served.contains(&it.subject));
-    let errors = added.take(MAX_LISTED_FINDINGS).map(|finding| Finding {
-        severity: FindingSeverity::Error,
-        message: format!(
-            "{} ({})",
-            finding.message,
-            acceptance_advice(&finding.subject)
-        ),
-        ..finding.clone()
-    });
-    let error_report = ConfigReport {
-        findings: errors.collect(),
-        summary: Vec::new(),
-    };
-    if error_report.has_errors() {
-        return Err(PublishError::Invalid(error_report));
-    }
-    Ok(())
 }

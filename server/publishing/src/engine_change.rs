@@ -1,24 +1,24 @@
 //! Refuses a change from the embedded gateway to KrakenD that turns a protection off without
 //! declaring that.
 
-use krakend_document::{Edition, NamespaceSpec, backends, endpoint_key, namespaces_of, route};
+use std::collections::BTreeSet;
+
+use krakend_document::endpoint_key;
 use krakend_domain::{
     EndpointPattern, ExpectedFinding, FindingKind, FleetName, GatewayKind, JudgeOptions,
     RolloutOptions,
 };
-use krakend_gateway::ip_filter_plugin;
-use serde_json::Value;
+use krakend_gateway::{ProtectionGap, ServingGateways, protection_gaps};
 
 use crate::composition::endpoints_of;
 use crate::diff::{Consequence, ConsequenceKind};
-use crate::document::parse_text;
 use crate::{
     AdmissionContext, AdmissionError, ComposeError, FleetComposer, PublishError, losses,
     running_nodes,
 };
 
-/// The managers cannot know which edition the nodes would start. So the protections of KrakenD
-/// Enterprise count as lost too, and its users declare them.
+/// The managers cannot know which edition or release the nodes would start. So whatever an old KrakenD
+/// CE ignores counts as lost, and the users of others declare it.
 pub async fn admit_change_to_krakend<C: AdmissionContext>(
     context: &C,
     fleet: &FleetName,
@@ -36,7 +36,7 @@ pub async fn admit_change_to_krakend<C: AdmissionContext>(
     }
     let composer = FleetComposer::new(&state, fleet);
     let find =
-        move || -> Result<_, ComposeError> { lost_protections(&composer.document(serving)?) };
+        move || -> Result<_, ComposeError> { Ok(lost_protections(&composer.document(serving)?)) };
     let lost = context.run(find).await??;
     match losses::uncovered(judge, &lost, |_| false) {
         Some(undeclared) => Err(AdmissionError::UndeclaredLosses(undeclared).into()),
@@ -44,53 +44,37 @@ pub async fn admit_change_to_krakend<C: AdmissionContext>(
     }
 }
 
-fn lost_protections(document: &[u8]) -> Result<Vec<Consequence>, ComposeError> {
-    let loss = |subject: &str, name: &str, endpoint: Option<EndpointPattern>| Consequence {
-        kind: ConsequenceKind::LostProtection,
-        description: format!("{subject} loses {name:?} on KrakenD CE"),
-        declaration: Some(ExpectedFinding {
-            kind: FindingKind::LostProtection,
-            endpoint,
-        }),
+fn lost_protections(document: &[u8]) -> Vec<Consequence> {
+    let known = protection_gaps(document, ServingGateways::default());
+    let known = BTreeSet::from_iter(known.into_iter().map(|gap| gap.subject));
+    let community = ServingGateways {
+        has_krakend: true,
+        has_community_edition: true,
+        has_old_krakend: true,
+        all_name_proxies: false,
     };
-    let mut lost = Vec::new();
-    for name in ignored_protections(&parse_text(document)?) {
-        lost.push(loss("the service", name, None));
-    }
-    for endpoint in endpoints_of(document) {
-        let (path, method) = endpoint_key(&endpoint);
-        let pattern = EndpointPattern {
-            method: Some(method),
-            path,
-        };
-        let owners = [&endpoint].into_iter().chain(backends(&endpoint));
-        for name in owners.flat_map(ignored_protections) {
-            lost.push(loss(&route(&endpoint), name, Some(pattern.clone())));
+    let endpoints = endpoints_of(document);
+    let to_loss = |gap: ProtectionGap| {
+        let endpoint = gap.endpoint_index().and_then(|index| endpoints.get(index));
+        let endpoint = endpoint
+            .map(endpoint_key)
+            .map(|(path, method)| EndpointPattern {
+                method: Some(method),
+                path,
+            });
+        Consequence {
+            kind: ConsequenceKind::LostProtection,
+            description: format!("on KrakenD CE, {}", gap.message),
+            declaration: Some(ExpectedFinding {
+                kind: FindingKind::LostProtection,
+                endpoint,
+            }),
         }
-    }
-    lost.dedup();
-    Ok(lost)
-}
-
-/// The protections of a service, an endpoint or a backend that KrakenD CE does not apply.
-fn ignored_protections(owner: &Value) -> Vec<&str> {
-    let mut ignored = Vec::new();
-    for (name, options) in namespaces_of(owner) {
-        let is_unknown_to_krakend = NamespaceSpec::find(name)
-            .is_some_and(|spec| spec.edition != Edition::Community && spec.effect.protects());
-        let has_payload_limit = matches!(name, "router" | "proxy")
-            && options["max_payload"]
-                .as_u64()
-                .is_some_and(|bytes| bytes > 0);
-        if is_unknown_to_krakend {
-            ignored.push(name);
-        } else if has_payload_limit {
-            ignored.push("max_payload");
-        } else if name.starts_with("plugin/") && ip_filter_plugin(options).is_some() {
-            ignored.push("ip-filter");
-        }
-    }
-    ignored
+    };
+    let gaps = protection_gaps(document, community).into_iter();
+    gaps.filter(|gap| !known.contains(&gap.subject))
+        .map(to_loss)
+        .collect()
 }
 
 #[cfg(test)]
@@ -101,20 +85,29 @@ mod tests {
 
     #[test]
     fn only_the_protections_that_krakend_ce_ignores_are_lost() {
+        let validator = json!({"alg": "RS256", "jwk_url": "https://k"});
+        let backends = json!([{"url_pattern": "/a"}, {"url_pattern": "/b"}]);
         let document = json!({
+            "version": 3,
+            "host": ["http://b"],
             "extra_config": {"qos/ratelimit/service": {"max_rate": 5}, "router": {"max_payload": 9}},
             "endpoints": [
-                {"endpoint": "/a", "extra_config": {"auth/validator": {}, "modifier/response-headers": {}}},
-                {"endpoint": "/b", "backend": [{"extra_config": {"krakend-node/concurrency": {}}}]},
+                {"endpoint": "/a", "backend": backends, "extra_config": {"auth/validator": validator, "auth/validater": {}}},
+                {"endpoint": "/b", "backend": [{"extra_config": {"krakend-node/concurrency": {"max_calls": 1}}}]},
+                {"endpoint": "/c", "backend": backends, "extra_config": {"modifier/lua-proxy": {"post": "f()"}}},
             ],
         });
-        let lost = lost_protections(document.to_string().as_bytes()).expect("a document");
+        let lost = lost_protections(document.to_string().as_bytes());
+        let declarations = lost
+            .iter()
+            .map(|loss| loss.declaration.as_ref().unwrap().to_string());
         assert_eq!(
-            Vec::from_iter(lost.iter().map(Consequence::with_flag)),
+            Vec::from_iter(declarations),
             [
-                r#"the service loses "qos/ratelimit/service" on KrakenD CE: --expect 'lost-protection'"#,
-                r#"the service loses "max_payload" on KrakenD CE: --expect 'lost-protection'"#,
-                r#"GET /b loses "krakend-node/concurrency" on KrakenD CE: --expect 'lost-protection:GET /b'"#,
+                "lost-protection",
+                "lost-protection",
+                "lost-protection:GET /b",
+                "lost-protection:GET /c"
             ]
         );
     }

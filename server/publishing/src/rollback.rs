@@ -70,7 +70,8 @@ async fn prepare_undo<C: AdmissionContext>(
         };
         let (part, document) = context.run(compose).await??;
         request.digests = ContentDigests::of_whole(part);
-        let digest = validate_undo(context, &composer, &document, target).await?;
+        let digest;
+        (warnings, digest) = validate_undo(context, &composer, &document, target).await?;
         warn_of_invalid_certificates(&mut warnings, state, fleet, &document, context.now_ms());
         content =
             ChangeContent::Document(Box::new(new_version(fleet, &request, &document, digest)?));
@@ -131,17 +132,19 @@ fn require_grant<E>(
     Err(PublishError::Invalid(violation_report(violations)))
 }
 
-/// The other owners may have come to depend on what is undone. The refusal then names them.
+/// The other owners may have come to depend on what is undone. The refusal then names them, or a warning
+/// names the protections that are left without effect.
 async fn validate_undo<C: AdmissionContext>(
     context: &C,
     composer: &FleetComposer,
     document: &Bytes,
     target: u64,
-) -> Result<Digest, PublishError<C::Error>> {
+) -> Result<(ConfigReport, Digest), PublishError<C::Error>> {
     let FleetComposer { state, fleet } = composer;
     if !state.has_teams(fleet) && state.rollback_target(fleet) == Some(target) {
         let document = document.clone();
-        return Ok(context.run(move || digest_of(&document)).await??);
+        let digest = context.run(move || digest_of(&document)).await??;
+        return Ok((ConfigReport::default(), digest));
     }
     match validate_document(context, fleet, document).await {
         Err(PublishError::Invalid(report)) => {
@@ -153,7 +156,11 @@ async fn validate_undo<C: AdmissionContext>(
                     .await?,
             ))
         }
-        validated => Ok(validated?.1),
+        validated => {
+            let (report, digest) = validated?;
+            let gaps = report.filter_map(|finding| finding.drops_protection.then_some(finding));
+            Ok((gaps, digest))
+        }
     }
 }
 

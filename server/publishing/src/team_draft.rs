@@ -112,7 +112,8 @@ impl TeamDraft {
         composer: &FleetComposer,
     ) -> Result<ConfigReport, PublishError<C::Error>> {
         let warnings = self.validate(context, composer).await?;
-        if let Err(error) = admit(context, &composer.fleet, &self.with_platform, false).await {
+        let admitted = admit(context, &composer.fleet, &self.with_platform, false).await;
+        if let Some(error) = admitted.err().and_then(without_service_gaps) {
             composition::relocate(context, Err(error), &self.with_platform, &self.submitted)
                 .await?;
         }
@@ -137,6 +138,19 @@ impl TeamDraft {
             backends: self.endpoints.backend_keys(),
         })
     }
+}
+
+/// The service's keys and users seem unused without the other teams' endpoints. No team can change the
+/// service, and the batch's check sees the whole document.
+fn without_service_gaps<E>(error: PublishError<E>) -> Option<PublishError<E>> {
+    let PublishError::Invalid(report) = error else {
+        return Some(error);
+    };
+    let report = report.filter_map(|finding| {
+        let is_in_service = split_endpoint_pointer(&finding.pointer).is_none();
+        (!(finding.drops_protection && is_in_service)).then_some(finding)
+    });
+    report.has_errors().then_some(PublishError::Invalid(report))
 }
 
 /// The order of the endpoints does not count, because it does not change what they do.

@@ -3,11 +3,14 @@
 use bytes::Bytes;
 use krakend_bundle::{depends_on_node_values, has_reference};
 use krakend_domain::{ClusterState, CommandError, Digest, FleetName, GatewayKind, NodeState};
-use krakend_gateway::{CheckStrictness, ConfigReport, Finding, FindingSeverity};
+use krakend_gateway::{
+    CheckStrictness, CheckTarget, ConfigReport, Finding, FindingSeverity, ServingGateways,
+};
 use serde_json::Value;
 
 use super::{AdmissionContext, PublishError};
 use crate::document::{LARGE_DOCUMENT_BYTES, canonical_digest, parse_manifest};
+use crate::serving_gateways;
 
 /// Which gateway's validation rules apply to a fleet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,19 +47,25 @@ impl ValidationTarget {
         }
     }
 
-    fn validate(self, body: &[u8]) -> (ConfigReport, Option<Value>) {
+    fn validate(self, gateways: ServingGateways, body: &[u8]) -> (ConfigReport, Option<Value>) {
+        let target = |strictness| CheckTarget {
+            strictness,
+            gateways,
+        };
         match self {
             Self::Krakend => {
-                krakend_gateway::check_new_before_krakend(body, CheckStrictness::Lenient)
+                krakend_gateway::check_new_before_krakend(body, target(CheckStrictness::Lenient))
             }
-            Self::Embedded => krakend_gateway::check_new(body, CheckStrictness::Strict),
-            Self::Both => krakend_gateway::check_new(body, CheckStrictness::Mixed),
+            Self::Embedded => krakend_gateway::check_new(body, target(CheckStrictness::Strict)),
+            Self::Both => krakend_gateway::check_new(body, target(CheckStrictness::Mixed)),
             Self::Either => {
-                let (strict, value) = krakend_gateway::check_new(body, CheckStrictness::Mixed);
+                let (strict, value) =
+                    krakend_gateway::check_new(body, target(CheckStrictness::Mixed));
                 if value.is_some() {
                     return (strict, value);
                 }
-                let (report, value) = krakend_gateway::check_new(body, CheckStrictness::Lenient);
+                let (report, value) =
+                    krakend_gateway::check_new(body, target(CheckStrictness::Lenient));
                 match value {
                     Some(value) => (downgrade_to_warnings(&report, strict), Some(value)),
                     None => (report, None),
@@ -70,6 +79,7 @@ impl ValidationTarget {
 /// about values for which `is_placeholder` is true.
 fn validate_with_placeholders(
     rules: ValidationTarget,
+    gateways: ServingGateways,
     body: &[u8],
     is_placeholder: &dyn Fn(&str) -> bool,
 ) -> (ConfigReport, Option<Value>) {
@@ -78,7 +88,13 @@ fn validate_with_placeholders(
         ValidationTarget::Both => CheckStrictness::Mixed,
         ValidationTarget::Krakend | ValidationTarget::Either => CheckStrictness::Lenient,
     };
-    let (mut report, value) = krakend_gateway::check_new_before_krakend(body, strictness);
+    let (mut report, value) = krakend_gateway::check_new_before_krakend(
+        body,
+        CheckTarget {
+            strictness,
+            gateways,
+        },
+    );
     if let Some(root) = &value {
         let applies =
             |it: &Finding| !depends_on_node_values(root, &it.pointer, it.code, is_placeholder);
@@ -105,7 +121,7 @@ fn downgrade_to_warnings(lenient: &ConfigReport, mut strict: ConfigReport) -> Co
 }
 
 /// Whether every node sets `FC_ENABLE`, and therefore renders even plain versions as templates.
-fn all_have_fc_enable(state: &ClusterState, fleet: &FleetName) -> bool {
+pub(crate) fn all_have_fc_enable(state: &ClusterState, fleet: &FleetName) -> bool {
     let nodes = state.nodes_of(fleet);
     let mut nodes = nodes
         .filter(|node| node.state != NodeState::Removed)
@@ -128,15 +144,16 @@ async fn validate_with_rules<C: AdmissionContext>(
     let is_plain = manifest.is_none();
     let is_template = manifest.as_ref().is_some_and(|it| !it.sources.is_empty());
     let nodes_render = !is_template && context.inspect(|state| all_have_fc_enable(state, fleet));
+    let gateways = context.inspect(|state| serving_gateways(state, fleet));
     let check = move |body: &[u8]| {
         let has_references = manifest.as_ref().is_some_and(|it| it.variables.is_some());
         let is_placeholder = |text: &str| {
             (has_references && has_reference(text)) || (nodes_render && text.contains("{{"))
         };
         let (report, value) = if !is_plain || nodes_render {
-            validate_with_placeholders(rules, body, &is_placeholder)
+            validate_with_placeholders(rules, gateways, body, &is_placeholder)
         } else {
-            rules.validate(body)
+            rules.validate(gateways, body)
         };
         (report, value.map(|value| canonical_digest(&value)))
     };
@@ -297,8 +314,8 @@ mod tests {
         );
         for gateway in [GatewayKind::Embedded, GatewayKind::Krakend] {
             declare(&mut group, gateway);
-            let (report, value) =
-                ValidationTarget::for_fleet(&group.state, &fleet).validate(PLUGIN);
+            let (report, value) = ValidationTarget::for_fleet(&group.state, &fleet)
+                .validate(ServingGateways::default(), PLUGIN);
             assert_eq!(value.is_some(), gateway == GatewayKind::Krakend, "{report}");
         }
         // The gateway that the nodes actually run overrides the declared one.
@@ -312,7 +329,7 @@ mod tests {
 
     #[test]
     fn embedded_gateway_errors_are_warnings_while_the_gateway_is_undeclared() {
-        let (report, value) = ValidationTarget::Either.validate(PLUGIN);
+        let (report, value) = ValidationTarget::Either.validate(ServingGateways::default(), PLUGIN);
         assert!(value.is_some() && !report.has_errors(), "{report}");
         let plugin = report
             .findings
@@ -324,7 +341,8 @@ mod tests {
                 .message
                 .starts_with("for nodes with a KrakenD only: ")
         );
-        let (report, value) = ValidationTarget::Either.validate(b"{\"version\": 2}");
+        let (report, value) =
+            ValidationTarget::Either.validate(ServingGateways::default(), b"{\"version\": 2}");
         assert!(value.is_none() && report.has_errors());
     }
 }

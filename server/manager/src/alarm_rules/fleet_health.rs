@@ -71,7 +71,7 @@ impl FleetEvaluator {
                 });
             alarms.push(alarm.advice(hint.as_deref().unwrap_or_default()));
         }
-        alarms.extend(self.ignored_features.alarm(state, fleet));
+        alarms.extend(self.ignored_features.alarms(state, fleet));
         self.endpoints.evict_idle(started);
         FleetHealth {
             alarms,
