@@ -106,7 +106,7 @@ pub use measurements::{ManagerBehind, Measurements};
 pub use node::{
     ApplyProgress, ApplyStep, ApplyStepState, EjectedHost, FormerNode, GatewayKind, LogLevel,
     ManagerLog, Node, NodeCondition, NodeGossip, NodeList, NodeLog, NodeLogLine, NodeMove,
-    NodeRestart, NodeState,
+    NodeRestart, NodeState, SeatlessNode,
 };
 pub use notification::{
     Destination, DestinationList, DestinationRequest, Notification, NotificationTestResult,

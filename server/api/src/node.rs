@@ -277,7 +277,7 @@ pub struct NodeLogLine {
 }
 
 /// Answer of `GET /v1/nodes`.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct NodeList {
     pub nodes: Vec<Node>,
@@ -286,6 +286,24 @@ pub struct NodeList {
     /// Only with `state=removed`, on the first page.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former: Vec<FormerNode>,
+    /// On the first page, without `label`, and with no `state` but `active`. Only the leader knows
+    /// them, so a stale read from a follower has none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub seatless: Vec<SeatlessNode>,
+}
+
+/// A node that serves while it waits for a seat.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct SeatlessNode {
+    pub id: String,
+    pub name: String,
+    pub fleet: String,
+    pub applied_version: Option<u64>,
+    /// The reason why it refused the last version that it was sent.
+    pub refusal: Option<String>,
+    /// Whether it has stopped, or is cut off and may still serve. Such a node is listed for an hour.
+    pub silent: bool,
 }
 
 /// A node that was removed more than a day ago and has statistics yet; nothing else is known of it.

@@ -72,6 +72,25 @@ impl PlainCallerThrottle {
 }
 
 pub fn alarm(state: &ClusterState, now_ms: Millis) -> Option<ActiveAlarm> {
+    let callers = recent_callers(state, now_ms)?;
+    let alarm = ActiveAlarm::new(AlarmKind::PlainHttp, callers.since_ms, callers.description);
+    Some(alarm.advice("; switch them to https:// before `feature-level raise`"))
+}
+
+/// Describes the callers that a raise to `level` would lock out.
+pub fn cut_off_by(state: &ClusterState, level: u32, now_ms: Millis) -> Option<String> {
+    if level < SAFE_DEFAULTS_LEVEL {
+        return None;
+    }
+    Some(recent_callers(state, now_ms)?.description)
+}
+
+struct RecentCallers {
+    since_ms: Millis,
+    description: String,
+}
+
+fn recent_callers(state: &ClusterState, now_ms: Millis) -> Option<RecentCallers> {
     if state.meta().feature_level >= SAFE_DEFAULTS_LEVEL {
         return None;
     }
@@ -94,8 +113,10 @@ pub fn alarm(state: &ClusterState, now_ms: Millis) -> Option<ActiveAlarm> {
         plural(callers.len(), "caller"),
         Vec::from_iter(named).join(", ")
     );
-    let alarm = ActiveAlarm::new(AlarmKind::PlainHttp, since_ms?, description);
-    Some(alarm.advice("; switch them to https:// before `feature-level raise`"))
+    Some(RecentCallers {
+        since_ms: since_ms?,
+        description,
+    })
 }
 
 #[cfg(test)]
@@ -147,6 +168,8 @@ mod tests {
             "{raised:?}"
         );
         assert!(alarm(&state, NOW_MS + LOOKBACK_MS).is_none());
+        assert!(cut_off_by(&state, SAFE_DEFAULTS_LEVEL, NOW_MS).is_some());
+        assert!(cut_off_by(&state, SAFE_DEFAULTS_LEVEL - 1, NOW_MS).is_none());
         let entry = LogEntry {
             time_ms: NOW_MS,
             command: raise(SAFE_DEFAULTS_LEVEL),

@@ -135,6 +135,11 @@ pub(super) async fn wait_for_seat(
     let mut ring = context.trust.subscribe();
     ring.mark_changed();
     loop {
+        if context.group.inspect(|state| state.is_revoked(node_id)) {
+            context.sessions.seatless().remove(&node_id);
+            // Its next request is rejected with the reason.
+            return Ok(SeatWaitOutcome::Reconnect);
+        }
         if !leader.borrow_and_update().is_me || has_seat(context, node_id) {
             return Ok(SeatWaitOutcome::Reconnect);
         }

@@ -11,8 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use super::SessionRegistry;
 
-/// A rejected node retries within a few seconds. After this long without a retry it is considered gone.
+/// A rejected node retries within a few seconds. After this long without a retry it is silent.
 const WAITER_TTL: Duration = Duration::from_secs(20);
+/// How long a silent node is still reported. It may be cut off, and serve an old version.
+const SILENT_RETENTION: Duration = Duration::from_hours(1);
 /// Minimum time between two log lines about the same node's rejection.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_SEATLESS_NODES: usize = 10_000;
@@ -31,6 +33,12 @@ pub(super) struct SeatlessNode {
     position: u64,
 }
 
+impl SeatlessNode {
+    fn is_silent(&self) -> bool {
+        self.is_disconnected || self.last_request.elapsed() >= WAITER_TTL
+    }
+}
+
 /// A node that waits for a seat, as managers report it to each other.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeatWaiter {
@@ -40,6 +48,9 @@ pub struct SeatWaiter {
     /// Absent from a leader of release 0.4, like `refusal`.
     pub node_id: Option<NodeId>,
     pub refusal: Option<WaiterRefusal>,
+    /// Whether it has stopped, or is cut off.
+    #[serde(default)]
+    pub is_silent: bool,
 }
 
 /// The last version that a node without a seat was sent, if it refused that.
@@ -54,7 +65,7 @@ impl SessionRegistry {
     pub fn record_no_seat(&self, node_id: NodeId, name: &str) -> bool {
         let now = Instant::now();
         let mut seatless = self.seatless();
-        seatless.retain(|_, it| now.duration_since(it.last_request) < LOG_INTERVAL * 2);
+        seatless.retain(|_, it| now.duration_since(it.last_request) < SILENT_RETENTION);
         if seatless.len() >= MAX_SEATLESS_NODES && !seatless.contains_key(&node_id) {
             return false;
         }
@@ -113,18 +124,19 @@ impl SessionRegistry {
         }
     }
 
-    /// The nodes that wait for a seat, sorted by name.
+    /// The nodes that wait for a seat or have lately fallen silent, sorted by name.
     pub fn seat_waiters(&self) -> Vec<SeatWaiter> {
         let seatless = self.seatless();
-        let active = seatless
+        let recent = seatless
             .iter()
-            .filter(|(_, node)| !node.is_disconnected && node.last_request.elapsed() < WAITER_TTL);
-        let mut waiters: Vec<_> = active
+            .filter(|(_, node)| node.last_request.elapsed() < SILENT_RETENTION);
+        let mut waiters: Vec<_> = recent
             .map(|(id, node)| SeatWaiter {
                 name: node.name.clone(),
                 serves: node.serving_version.clone(),
                 node_id: Some(*id),
                 refusal: node.refusal.clone(),
+                is_silent: node.is_silent(),
             })
             .collect();
         waiters.sort_by(|a, b| a.name.cmp(&b.name));
@@ -147,7 +159,9 @@ impl SessionRegistry {
 
     /// The names of the nodes that wait for a seat.
     pub fn waiter_names(&self) -> Vec<String> {
-        self.seat_waiters().into_iter().map(|it| it.name).collect()
+        let waiters = self.seat_waiters().into_iter();
+        let active = waiters.filter(|waiter| !waiter.is_silent);
+        active.map(|waiter| waiter.name).collect()
     }
 
     pub(super) fn seatless(&self) -> MutexGuard<'_, HashMap<NodeId, SeatlessNode>> {

@@ -21,9 +21,10 @@ use crate::http::{
     openapi::common,
     problem::ApiError,
     read::{ReadOptions, json_response, read_state},
+    removal,
     resource::WriteRequest,
 };
-use crate::peer_status::fetch_peer_status;
+use crate::{clock, peer_status::fetch_peer_status, plain_callers};
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -70,12 +71,15 @@ pub async fn show(
     post,
     path = "/v1/feature-level",
     operation_id = "post_feature_level",
-    params(common::Write),
+    params(common::Write, common::ConfirmRemoval),
     request_body(content = inline(RaiseFeatureLevelRequest)),
     responses((status = 200, body = api::FeatureLevelRaised)),
 )]
 pub async fn raise(write: WriteRequest, body: Bytes) -> Result<Response, ApiError> {
     let params: RaiseFeatureLevelRequest = parse_json(&body, "{\"level\": NUMBER}")?;
+    let state = write.api.group.stale().state;
+    let cut_off = plain_callers::cut_off_by(&state, params.level, clock::group_time_ms(&state));
+    removal::ensure_confirmed(&write.headers, cut_off.as_slice())?;
     let command = Command::RaiseFeatureLevel {
         level: params.level,
         by: write.author(),

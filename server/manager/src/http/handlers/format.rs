@@ -172,6 +172,7 @@ mod tests {
                 ConfigLevel::Agent => "/async_agent/0",
             };
             let mut document = example_document();
+            document["extra_config"]["router"]["forwarded_by_client_ip"] = false.into();
             document.pointer_mut(owner).expect(owner)["extra_config"][feature.namespace] =
                 feature.initial_options.parse().expect("JSON");
             let findings = findings(&document);

@@ -24,6 +24,8 @@ use crate::{
         resource::WriteRequest,
         to_api,
     },
+    nodes::SeatWaiter,
+    peer_status::fetch_seat_waiters,
 };
 
 const MAX_PAGE_SIZE: usize = 1_000;
@@ -97,12 +99,59 @@ pub async fn list(
         _ => Vec::new(),
     };
     former.retain(|node| caller.sees(Some(&node.fleet)));
+    let mut seatless = Vec::new();
+    let wants_active = query
+        .state
+        .is_none_or(|state| state == api::NodeState::Active);
+    if wants_active && after.is_none() && query.label.is_none() {
+        let waiters = seat_waiters(&api, &read).await;
+        seatless = seatless_nodes(waiters, fleet.as_ref(), text.as_deref());
+        seatless.retain(|node| caller.sees(Some(&node.fleet)));
+    }
     let body = api::NodeList {
         nodes,
         next_cursor,
         former,
+        seatless,
     };
     Ok(json_response(&view, body))
+}
+
+async fn seat_waiters(api: &ApiContext, read: &ReadOptions) -> Vec<SeatWaiter> {
+    // A stale read must not wait for a leader.
+    if !read.is_stale()
+        && let Some(waiters) = fetch_seat_waiters(&api.group).await
+    {
+        return waiters;
+    }
+    api.nodes.sessions.seat_waiters()
+}
+
+fn seatless_nodes(
+    waiters: Vec<SeatWaiter>,
+    fleet: Option<&FleetName>,
+    text: Option<&str>,
+) -> Vec<api::SeatlessNode> {
+    let mut nodes = Vec::new();
+    for waiter in waiters {
+        let (Some(id), Some((own_fleet, version))) = (waiter.node_id, waiter.serves) else {
+            continue;
+        };
+        let texts = [waiter.name.to_lowercase(), id.to_prefixed_string()];
+        if fleet.is_none_or(|fleet| own_fleet == *fleet)
+            && text.is_none_or(|text| texts.iter().any(|own| own.contains(text)))
+        {
+            nodes.push(api::SeatlessNode {
+                id: id.to_string(),
+                name: waiter.name,
+                fleet: own_fleet.to_string(),
+                applied_version: (version > 0).then_some(version),
+                refusal: waiter.refusal.map(|refusal| refusal.text),
+                silent: waiter.is_silent,
+            });
+        }
+    }
+    nodes
 }
 
 /// Lists removed nodes whose node records have been deleted.
@@ -158,7 +207,7 @@ pub fn first_page(api: &ApiContext, state: &ClusterState, fleet: &FleetName) -> 
     api::NodeList {
         nodes,
         next_cursor,
-        former: Vec::new(),
+        ..api::NodeList::default()
     }
 }
 

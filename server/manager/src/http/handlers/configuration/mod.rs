@@ -4,6 +4,7 @@ mod context;
 mod findings;
 mod precondition;
 mod response;
+mod shown_secrets;
 
 use std::sync::Arc;
 
@@ -16,10 +17,10 @@ use axum::{
 use krakend_api as api;
 use krakend_domain::{ClusterState, Owner, VersionRecord, WatchTopic};
 use krakend_raft::StateView;
-use krakend_redact::{placeholder, redact_configuration};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
+use self::shown_secrets::ShownSecrets;
 use super::{
     changes::{ChangeQuery, RequestQueries},
     rollout,
@@ -176,22 +177,20 @@ pub async fn show(
         .version(&fleet, number)
         .ok_or_else(|| ApiError::not_found(format!("fleet {fleet} has no version {number}")))?;
     let version = version.clone();
-    let shows_secrets = caller.may(Permission::Inspect);
+    let shown = ShownSecrets::for_caller(&caller, &view.state, &fleet);
     if version.size_bytes < LARGE_DOCUMENT_BYTES as u64 {
-        return version_response(&view, &version, shows_secrets);
+        return version_response(&view, &version, &shown);
     }
-    run_blocking(move || version_response(&view, &version, shows_secrets)).await?
+    run_blocking(move || version_response(&view, &version, &shown)).await?
 }
 
 fn version_response(
     view: &StateView,
     version: &VersionRecord,
-    shows_secrets: bool,
+    shown: &ShownSecrets,
 ) -> Result<Response, ApiError> {
     let mut document = parse_document(version)?;
-    if !shows_secrets {
-        redact_configuration(&mut document, &mut |_| placeholder(None));
-    }
+    let shows_secrets = shown.redact_others(&mut document);
     let body = api::Version {
         summary: to_api::version(&view.state, version),
         from_template: has_template(&document),

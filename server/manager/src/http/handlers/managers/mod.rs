@@ -31,7 +31,7 @@ use crate::{
         middleware::deadline::request_deadline,
         openapi::common,
         problem::ApiError,
-        read,
+        read, removal,
         write::{self, CommittedWrite},
     },
 };
@@ -99,7 +99,7 @@ pub async fn add(
     delete,
     path = "/v1/managers/{manager}",
     operation_id = "delete_managers_manager",
-    params(("manager" = String, Path, description = "The manager's id, or its name if that is unique"), common::Write),
+    params(("manager" = String, Path, description = "The manager's id, or its name if that is unique"), common::Write, common::ConfirmRemoval),
     responses((status = 204, description = "Removed")),
 )]
 pub async fn remove(
@@ -113,11 +113,35 @@ pub async fn remove(
         return Ok(replayed?.no_content());
     }
     let member = match find_member(&api, &manager, change_request.deadline).await {
-        Ok(member) => TargetManager::from(member),
+        Ok(member) => {
+            let consequences = removal_consequences(&api.group.status().members, &member);
+            removal::ensure_confirmed(&change_request.headers, &consequences)?;
+            TargetManager::from(member)
+        }
         Err(missing) => find_unrecorded_removal(&api, &manager).ok_or(missing)?,
     };
     let written = apply_and_record(&api, change_request, member, ManagerChange::Removed).await?;
     Ok(no_content(written))
+}
+
+/// A learner has no vote, and writes no backups, so its removal loses nothing.
+fn removal_consequences(members: &[MemberStatus], removed: &MemberStatus) -> Vec<String> {
+    if !removed.voter {
+        return Vec::new();
+    }
+    let name = &removed.node.name;
+    let remaining = members
+        .iter()
+        .filter(|member| member.voter && member.id != removed.id)
+        .count();
+    let mut consequences = vec![
+        format!("{name} cannot rejoin with its data"),
+        format!("the backups that {name} has written stay on its machine only"),
+    ];
+    if remaining < 3 {
+        consequences.push("the group takes no changes while any remaining manager is down".into());
+    }
+    consequences
 }
 
 /// Promote a learner to voter now; returns 409 `silent-manager` if it is unreachable, or `catching-up` if it lags behind

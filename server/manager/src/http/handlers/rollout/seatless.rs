@@ -23,7 +23,11 @@ pub(super) fn count_waiters(
         };
         // A version above the serving one was taken back.
         let has_version = (rollout.version..=serving).contains(&applied);
-        add_node(rollout, to_api_node(waiter, applied, has_version, serving));
+        if !waiter.is_silent {
+            add_node(rollout, to_api_node(waiter, applied, has_version, serving));
+        } else if !has_version {
+            rollout.cut_off.push(waiter.name);
+        }
     }
     super::sort_nodes(&mut rollout.nodes);
     if rollout.state == RolloutState::Complete && rollout.progress.pending > 0 {
@@ -103,6 +107,7 @@ mod tests {
                 name: "fourth".into(),
                 serves: Some((own_fleet.parse().expect("a name"), applied)),
                 node_id: None,
+                is_silent: false,
                 refusal: refused.map(|version| WaiterRefusal {
                     version,
                     text: "KEY is not set".into(),
@@ -115,5 +120,25 @@ mod tests {
             let is_complete = expected == RolloutState::Complete;
             assert_eq!(rollout.waiting_for_seat.is_empty(), is_complete);
         }
+    }
+
+    #[test]
+    fn a_silent_node_without_the_version_is_named_as_cut_off() {
+        let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
+        group.publish(RolloutOptions::default());
+        group.acknowledge(1, None);
+        let fleet = FleetName::default_fleet();
+        let waiters = [("behind", 0), ("current", 1)].map(|(name, applied)| SeatWaiter {
+            name: name.into(),
+            serves: Some((fleet.clone(), applied)),
+            node_id: None,
+            refusal: None,
+            is_silent: true,
+        });
+        let version = group.state.version(&fleet, 1).expect("published");
+        let mut rollout = super::super::to_api_rollout(&group.state, version);
+        count_waiters(&group.state, &fleet, waiters.into(), &mut rollout);
+        assert_eq!(rollout.cut_off, ["behind"]);
+        assert_eq!(rollout.state, RolloutState::Complete);
     }
 }
