@@ -1,12 +1,12 @@
 //! `feature-level …`: shows and raises the group's feature level.
 
 use clap::Subcommand;
-use http::Method;
 use krakend_api as api;
 
 use super::{
     client::{ApiClient, ApiRequest},
     output::OutputFormat,
+    removal::RemovalConfirmation,
     watch::WatchArgs,
 };
 
@@ -20,27 +20,29 @@ pub enum FeatureLevelCommand {
     Raise {
         /// Level to raise to [default: the highest that any manager supports]
         level: Option<u32>,
+        #[command(flatten)]
+        confirmation: RemovalConfirmation,
     },
 }
 
 impl FeatureLevelCommand {
     pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
-        let level = match self {
+        let (level, confirmation) = match self {
             Self::Status(watch) => {
                 let result = watch.show_path(client, PATH, output, format_levels);
                 return result.await;
             }
-            Self::Raise { level: Some(level) } => level,
-            Self::Raise { level: None } => highest_level(&client.get(PATH).await?),
+            Self::Raise {
+                level,
+                confirmation,
+            } => (level, confirmation),
         };
-        let request = ApiRequest {
-            method: Method::POST,
-            path: PATH.into(),
-            headers: vec![("idempotency-key", uuid::Uuid::new_v4().to_string())],
-            body: serde_json::to_vec(&serde_json::json!({ "level": level }))?,
-            ..ApiRequest::default()
+        let level = match level {
+            Some(level) => level,
+            None => highest_level(&client.get(PATH).await?),
         };
-        client.request(request).await?;
+        let request = || ApiRequest::post(PATH, &serde_json::json!({ "level": level }));
+        confirmation.send(client, request).await?;
         let text = format!("the feature level is {level}");
         output.print_confirmation("raise-feature-level", &level.to_string(), &text)
     }

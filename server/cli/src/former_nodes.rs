@@ -57,9 +57,8 @@ mod tests {
         assert_eq!(found("krakend_b").as_deref(), Some("b"));
         assert_eq!(found("edge-2"), None);
         let list = api::NodeList {
-            nodes: Vec::new(),
-            next_cursor: None,
             former: records,
+            ..api::NodeList::default()
         };
         assert!(nodes::list::table(&list).contains("krakend_b"));
     }

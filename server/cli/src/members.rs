@@ -6,9 +6,10 @@ use krakend_settings::parse_duration;
 
 use super::{
     api_path::percent_encode,
-    client::{ApiClient, ApiRequest, delete},
+    client::{ApiClient, ApiRequest},
     item::{ItemNotFoundError, format_fields},
     output::OutputFormat,
+    removal::RemovalConfirmation,
     tables,
     watch::WatchArgs,
 };
@@ -34,6 +35,8 @@ pub enum ManagersCommand {
     Remove {
         /// Manager name or id
         manager: String,
+        #[command(flatten)]
+        confirmation: RemovalConfirmation,
     },
     /// Promote a new manager to voter without waiting for it to be stable
     Promote {
@@ -72,12 +75,12 @@ pub async fn run_managers(
             let response: api::ManagerInvitation = serde_json::from_slice(&response)?;
             output.print(&response, format_invitation)
         }
-        ManagersCommand::Remove { manager } => {
-            delete(
-                client,
-                &format!("/v1/managers/{}", percent_encode(&manager)),
-            )
-            .await?;
+        ManagersCommand::Remove {
+            manager,
+            confirmation,
+        } => {
+            let path = format!("/v1/managers/{}", percent_encode(&manager));
+            confirmation.delete(client, &path).await?;
             let text = format!(
                 "removed {manager} from the group; stop it, save the `backups` in its data directory, and delete the rest"
             );

@@ -14,8 +14,9 @@ use krakend_api as api;
 use super::{
     api_path::node_path,
     client::{ApiClient, ApiRequest},
+    item::format_fields,
     logs,
-    node_lookup::find,
+    node_lookup::{FoundNode, fetch_pages, find, resolve},
     output::OutputFormat,
     rollout::{self, StartRolloutArgs, WaitArgs},
     watch::WatchArgs,
@@ -93,8 +94,10 @@ impl NodesCommand {
             Self::Show { node, watch } => {
                 watch
                     .show(output, || async {
-                        let node = find(client, &node).await?;
-                        output.render(&node, format_node)
+                        match resolve(&fetch_pages(client, "").await?, &node)? {
+                            FoundNode::Registered(node) => output.render(&*node, format_node),
+                            FoundNode::Seatless(node) => output.render(&node, format_seatless),
+                        }
                     })
                     .await
             }
@@ -118,6 +121,13 @@ impl NodesCommand {
             Self::Log { node, lines } => lines.show_node_log(client, &node, output).await,
         }
     }
+}
+
+fn format_seatless(node: &api::SeatlessNode) -> String {
+    format!(
+        "{}\n\nIt has no seat: it follows completed versions, and sends no statistics. See `license show`.",
+        format_fields(node)
+    )
 }
 
 async fn restart(client: &ApiClient, node: &str, output: OutputFormat) -> anyhow::Result<()> {
@@ -160,7 +170,7 @@ async fn post_action(
 #[cfg(test)]
 mod tests {
     use super::{list::table, *};
-    use crate::node_lookup::resolve;
+    use crate::node_lookup::resolve_registered;
     use crate::nodes::details::removal_message;
     use crate::test_support::node;
 
@@ -177,7 +187,11 @@ mod tests {
             node("11111111-3d93-4bc9-829b-b76b22055142", "old", "down"),
             node("22222222-3d93-4bc9-829b-b76b22055142", "old", "removed"),
         ];
-        let found = resolve(nodes, name_or_id).map_err(|error| error.to_string())?;
+        let list = api::NodeList {
+            nodes,
+            ..api::NodeList::default()
+        };
+        let found = resolve_registered(&list, name_or_id).map_err(|error| error.to_string())?;
         Ok(found.id[..8].to_owned())
     }
 
@@ -222,8 +236,7 @@ mod tests {
         }
         let list = api::NodeList {
             nodes: vec![one],
-            next_cursor: None,
-            former: Vec::new(),
+            ..api::NodeList::default()
         };
         assert!(table(&list).contains("duplicate id"));
     }
@@ -251,5 +264,30 @@ mod tests {
             let line = line.unwrap_or_else(|| panic!("{id}: {error}"));
             assert!(line.ends_with("  active  a"), "state and address: {line}");
         }
+    }
+
+    #[test]
+    fn a_node_without_a_seat_is_listed_and_shown_instead_of_its_old_record() {
+        let seatless = |id: &str, name: &str| api::SeatlessNode {
+            id: id.into(),
+            name: name.into(),
+            fleet: "default".into(),
+            applied_version: Some(7),
+            refusal: None,
+            silent: false,
+        };
+        let list = api::NodeList {
+            nodes: vec![node("aaaa", "back", "removed")],
+            seatless: vec![seatless("aaaa", "back"), seatless("bbbb", "new")],
+            ..api::NodeList::default()
+        };
+        let text = table(&list);
+        assert_eq!(text.matches("no seat").count(), 2, "{text}");
+        assert!(!text.contains("removed"), "{text}");
+        for name in ["back", "new", "krakend_bbbb"] {
+            assert!(matches!(resolve(&list, name), Ok(FoundNode::Seatless(_))));
+        }
+        let error = resolve_registered(&list, "new").expect_err("no record");
+        assert!(error.to_string().starts_with("new has no seat"), "{error}");
     }
 }

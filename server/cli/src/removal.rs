@@ -14,7 +14,7 @@ use crate::{
 
 #[derive(Clone, Copy, Default, clap::Args)]
 pub struct RemovalConfirmation {
-    /// Accept what is lost by a removal, instead of being prompted
+    /// Accept what is lost, instead of being prompted
     #[arg(short, long)]
     yes: bool,
 }

@@ -181,7 +181,7 @@ pub fn versions(list: &api::VersionList, fleet: &str) -> String {
 pub fn published(published: &api::Published, note: &str) -> String {
     let (number, digest) = (published.number, &published.digest);
     let mut text = if published.unchanged {
-        format!("unchanged: v{number} ({digest}) is the newest and has this content")
+        format!("unchanged: v{number} ({digest}) already has this content")
     } else {
         format!(
             "published v{number} ({digest}) at index {}",

@@ -107,7 +107,7 @@ async fn https_to_a_plain_port_suggests_http() {
     let client = client(vec![server.replace("http:", "https:")], profiles.path());
     let error = client.get::<serde_json::Value>("/v1/nodes").await;
     let error = error.expect_err("no TLS").to_string();
-    assert!(error.contains("write http://"), "{error}");
+    assert!(error.contains("speaks plain http://"), "{error}");
 }
 
 #[tokio::test]

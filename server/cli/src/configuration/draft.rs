@@ -67,8 +67,8 @@ pub struct Draft {
 }
 
 impl DraftArgs {
-    pub fn find_export(&self, client: &ApiClient) -> Option<ExportedFile> {
-        ExportedFile::find(client, &self.file, &self.fleet, self.team.as_deref())
+    pub async fn find_export(&self, client: &ApiClient) -> anyhow::Result<Option<ExportedFile>> {
+        ExportedFile::find(client, &self.file, &self.fleet, self.team.as_deref()).await
     }
 
     /// Takes the base of an exported file, unless `--base` names one. With `--commit`, Git has
@@ -76,7 +76,7 @@ impl DraftArgs {
     pub async fn imply_base(&mut self, client: &ApiClient) -> anyhow::Result<()> {
         if self.base.is_none()
             && self.commit.commit.is_none()
-            && let Some(exported) = self.find_export(client)
+            && let Some(exported) = self.find_export(client).await?
         {
             self.base = exported.base_argument(client).await?;
         }

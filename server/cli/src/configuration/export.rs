@@ -61,7 +61,7 @@ pub async fn run(
     };
     // An older version is exported to go back to it, so only changes after the export count.
     let base = base_of(client, fleet, number.max(serving)).await?;
-    let exported = ExportedFile::new(client, dir.or(file), fleet, None);
+    let exported = ExportedFile::new(client, dir.or(file), fleet, None).await?;
     let is_remembered = exported.is_some_and(|exported| exported.remember(base));
     // Print the hint to standard error, so that the exported document stays byte for byte as published.
     if is_remembered {

@@ -35,7 +35,7 @@ pub enum ExportBase {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ExportedFile {
     path: PathBuf,
-    servers: Vec<String>,
+    group_id: String,
     fleet: String,
     team: Option<String>,
     /// Newest first.
@@ -44,12 +44,20 @@ pub struct ExportedFile {
 
 impl ExportedFile {
     /// `None` stands for standard output. Returns `None` for a pipe or a terminal.
-    pub fn new(
+    pub async fn new(
         client: &ApiClient,
         path: Option<&Path>,
         fleet: &str,
         team: Option<&str>,
-    ) -> Option<Self> {
+    ) -> anyhow::Result<Option<Self>> {
+        let Some(mut file) = Self::without_group(path, fleet, team) else {
+            return Ok(None);
+        };
+        file.group_id = group_id(client).await?;
+        Ok(Some(file))
+    }
+
+    fn without_group(path: Option<&Path>, fleet: &str, team: Option<&str>) -> Option<Self> {
         let path = path.filter(|path| !krakend_settings::is_stdio(path));
         let path = path
             .unwrap_or(Path::new("/dev/stdout"))
@@ -60,7 +68,7 @@ impl ExportedFile {
         }
         Some(Self {
             path,
-            servers: client.servers().to_vec(),
+            group_id: String::new(),
             fleet: fleet.into(),
             team: team.map(Into::into),
             bases: Vec::new(),
@@ -68,16 +76,33 @@ impl ExportedFile {
     }
 
     /// The record of a file that is about to be published, if it or its directory was exported.
-    pub fn find(client: &ApiClient, path: &Path, fleet: &str, team: Option<&str>) -> Option<Self> {
+    pub async fn find(
+        client: &ApiClient,
+        path: &Path,
+        fleet: &str,
+        team: Option<&str>,
+    ) -> anyhow::Result<Option<Self>> {
         if krakend_settings::is_stdio(path) {
-            return None;
+            return Ok(None);
         }
-        let published = Self::new(client, Some(path), fleet, team)?;
-        load().into_iter().find(|export| export.covers(&published))
+        let Some(mut published) = Self::without_group(Some(path), fleet, team) else {
+            return Ok(None);
+        };
+        let mut exports = load();
+        exports.retain(|export| export.is_same_part(&published));
+        if exports.is_empty() {
+            return Ok(None);
+        }
+        published.group_id = group_id(client).await?;
+        Ok(exports.into_iter().find(|export| export.covers(&published)))
+    }
+
+    fn covers(&self, published: &Self) -> bool {
+        self.is_same_part(published) && self.group_id == published.group_id
     }
 
     /// A file may be exported into the directory that is published, and the reverse.
-    fn covers(&self, published: &Self) -> bool {
+    fn is_same_part(&self, published: &Self) -> bool {
         let holds_main_file = |dir: &Path, file: &Path| {
             let mut main_files = super::source::MAIN_FILE_NAMES.iter();
             main_files.any(|name| dir.join(name) == file)
@@ -85,13 +110,7 @@ impl ExportedFile {
         let is_same_path = self.path == published.path
             || holds_main_file(&self.path, &published.path)
             || holds_main_file(&published.path, &self.path);
-        is_same_path
-            && self.fleet == published.fleet
-            && self.team == published.team
-            && self
-                .servers
-                .iter()
-                .any(|server| published.servers.contains(server))
+        is_same_path && self.fleet == published.fleet && self.team == published.team
     }
 
     /// Records that the file has what `base` has. Returns whether that was stored.
@@ -150,6 +169,12 @@ impl ExportedFile {
     }
 }
 
+/// A group has many addresses, so none of them identifies it.
+async fn group_id(client: &ApiClient) -> anyhow::Result<String> {
+    let status: api::GroupStatus = client.get("/v1/status?consistency=stale").await?;
+    Ok(status.group_id)
+}
+
 pub async fn team_base(client: &ApiClient, fleet: &str, team: &str) -> anyhow::Result<String> {
     let endpoints: api::TeamEndpoints = client.get(&team_path(fleet, team, "/endpoints")).await?;
     Ok(endpoints.base)
@@ -177,10 +202,10 @@ fn save(exports: &[ExportedFile]) -> anyhow::Result<()> {
 mod tests {
     use super::*;
 
-    fn export(path: &str, server: &str, fleet: &str) -> ExportedFile {
+    fn export(path: &str, group_id: &str, fleet: &str) -> ExportedFile {
         ExportedFile {
             path: path.into(),
-            servers: vec![server.into()],
+            group_id: group_id.into(),
             fleet: fleet.into(),
             team: None,
             bases: Vec::new(),

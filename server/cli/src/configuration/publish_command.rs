@@ -192,7 +192,7 @@ impl PublishArgs {
                 _ => return Err(error),
             },
         };
-        if let Some(exported) = self.draft.find_export(client) {
+        if let Ok(Some(exported)) = self.draft.find_export(client).await {
             exported.remember(ExportBase::Version {
                 number: published.number,
                 digest: published.digest.clone(),
@@ -271,7 +271,7 @@ impl PublishArgs {
             .publish(source.document, &self.draft.message, &parameters)
             .await?;
         // The change is submitted, so a failed read must not fail the command.
-        if let Some(exported) = self.draft.find_export(client)
+        if let Ok(Some(exported)) = self.draft.find_export(client).await
             && !receipt.unchanged
             && let Ok(base) = team_base(client, fleet, team.team).await
         {

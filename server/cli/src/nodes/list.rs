@@ -1,5 +1,7 @@
 //! `nodes list`: filters the nodes and prints them as a table.
 
+use std::collections::BTreeSet;
+
 use krakend_api as api;
 use krakend_format as format;
 
@@ -49,7 +51,13 @@ impl NodeListArgs {
             .map(|it| format!("&q={}", percent_encode(it)));
         let query = query.unwrap_or_default();
         let in_fleet = |fleet: &String| self.fleet.as_ref().is_none_or(|it| it == fleet);
-        let mut nodes = fetch_pages(client, &query).await?;
+        let api::NodeList {
+            mut nodes,
+            mut seatless,
+            ..
+        } = fetch_pages(client, &query).await?;
+        let wants_active = self.state.as_ref().is_none_or(|state| state == "active");
+        seatless.retain(|node| wants_active && self.label.is_empty() && in_fleet(&node.fleet));
         if let Some(key) = self.group_by.as_ref().filter(|_| !nodes.is_empty()) {
             labels::ensure_key_exists(&nodes, key)?;
         }
@@ -76,6 +84,7 @@ impl NodeListArgs {
             nodes,
             next_cursor: None,
             former,
+            seatless,
         })
     }
 
@@ -83,29 +92,38 @@ impl NodeListArgs {
         let filters = [&self.fleet, &self.state, &self.search];
         let is_filtered = filters.iter().any(|it| it.is_some()) || !self.label.is_empty();
         match &self.group_by {
-            _ if is_filtered && list.nodes.is_empty() && list.former.is_empty() => {
-                "no nodes match; `nodes` lists them all".into()
-            }
-            Some(key) if !list.nodes.is_empty() => format_grouped(&list.nodes, key),
+            _ if is_filtered && is_empty(list) => "no nodes match; `nodes` lists them all".into(),
+            Some(key) if !list.nodes.is_empty() => format_grouped(list, key),
             _ => table(list),
         }
     }
 }
 
-fn format_grouped(nodes: &[api::Node], key: &str) -> String {
-    let groups = labels::group_by(nodes, key)
+fn is_empty(list: &api::NodeList) -> bool {
+    list.nodes.is_empty() && list.former.is_empty() && list.seatless.is_empty()
+}
+
+fn format_grouped(list: &api::NodeList, key: &str) -> String {
+    let groups = labels::group_by(&list.nodes, key)
         .into_iter()
         .map(|(title, nodes)| {
             let active = nodes.iter().filter(|it| it.state == api::NodeState::Active);
             let (active, all) = (active.count(), plural(nodes.len() as u32, "node"));
             let table = table(&api::NodeList {
                 nodes,
-                next_cursor: None,
-                former: Vec::new(),
+                ..api::NodeList::default()
             });
             format!("{title}: {active} of {all} active\n{table}")
         });
-    groups.collect::<Vec<_>>().join("\n\n")
+    let mut groups = Vec::from_iter(groups);
+    if !list.seatless.is_empty() {
+        let table = table(&api::NodeList {
+            seatless: list.seatless.clone(),
+            ..api::NodeList::default()
+        });
+        groups.push(format!("without a seat, so labels are unknown\n{table}"));
+    }
+    groups.join("\n\n")
 }
 
 /// Returns the table cell for a node's state, with conditions such as draining or drift.
@@ -149,7 +167,7 @@ fn format_gateway(node: &api::Node) -> String {
 pub fn table(list: &api::NodeList) -> String {
     /// The labels go before the last columns, which a narrow terminal drops first.
     const LABELS_COLUMN: usize = 7;
-    if list.nodes.is_empty() && list.former.is_empty() {
+    if is_empty(list) {
         return "no nodes yet; create a join token with `token create-join`".into();
     }
     let has_labels = list.nodes.iter().any(|it| !it.labels.is_empty());
@@ -161,7 +179,8 @@ pub fn table(list: &api::NodeList) -> String {
         header.insert(LABELS_COLUMN, "labels");
     }
     let mut table = TextTable::new(&header);
-    for node in &list.nodes {
+    let waiting = BTreeSet::from_iter(list.seatless.iter().map(|node| &node.id));
+    for node in list.nodes.iter().filter(|node| !waiting.contains(&node.id)) {
         let mut row: Vec<TableCell> = vec![
             node.name.as_str().into(),
             state_cell(node),
@@ -178,6 +197,22 @@ pub fn table(list: &api::NodeList) -> String {
         if has_labels {
             row.insert(LABELS_COLUMN, or_dash(labels::format_labels(node)).into());
         }
+        table.add_row(row);
+    }
+    for node in &list.seatless {
+        let state = match node.refusal {
+            _ if node.silent => "no seat, no contact",
+            Some(_) => "no seat, refuses",
+            None => "no seat",
+        };
+        let mut row: Vec<TableCell> = vec![
+            node.name.as_str().into(),
+            TableCell::highlighted(state.to_owned(), Some(HighlightColour::Warning)),
+            node.fleet.as_str().into(),
+            or_dash(node.applied_version).into(),
+        ];
+        row.resize_with(header.len() - 1, || "-".into());
+        row.push(format!("krakend_{}", node.id).into());
         table.add_row(row);
     }
     for node in &list.former {
@@ -202,8 +237,7 @@ mod tests {
                 test_support::node("a", "a", "active"),
                 test_support::node("b", "b", "down"),
             ],
-            next_cursor: None,
-            former: Vec::new(),
+            ..api::NodeList::default()
         };
         assert!(!table(&list).contains("LABELS"));
         for (key, value) in [("zone", "ams"), ("rack", "2")] {
@@ -211,6 +245,6 @@ mod tests {
         }
         let text = table(&list);
         assert!(text.contains("LABELS") && text.contains("rack=2,zone=ams"));
-        assert!(format_grouped(&list.nodes, "zone").starts_with("zone=ams: 0 of 1 node active\n"));
+        assert!(format_grouped(&list, "zone").starts_with("zone=ams: 0 of 1 node active\n"));
     }
 }

@@ -8,7 +8,7 @@ use super::details::removal_message;
 use crate::{
     api_path::node_path,
     client::{ApiClient, delete},
-    node_lookup::{fetch_all, resolve},
+    node_lookup::{fetch_pages, resolve_registered},
     output::OutputFormat,
     tables::variant_name,
 };
@@ -36,7 +36,7 @@ pub struct RemoveNodesArgs {
 
 impl RemoveNodesArgs {
     pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
-        let known = fetch_all(client).await?;
+        let known = fetch_pages(client, "").await?;
         if self.revoke {
             return self.revoke(client, known, output).await;
         }
@@ -59,7 +59,7 @@ impl RemoveNodesArgs {
     async fn revoke(
         mut self,
         client: &ApiClient,
-        known: Vec<api::Node>,
+        known: api::NodeList,
         output: OutputFormat,
     ) -> anyhow::Result<()> {
         let is_full_id = |name: &mut String| {
@@ -86,15 +86,18 @@ impl RemoveNodesArgs {
     }
 
     /// Every name is looked up before any node is removed.
-    fn select(&self, mut known: Vec<api::Node>) -> anyhow::Result<Vec<api::Node>> {
+    fn select(&self, mut known: api::NodeList) -> anyhow::Result<Vec<api::Node>> {
         if let Some(state) = &self.state {
-            known.retain(|it| {
+            known.nodes.retain(|it| {
                 variant_name(it.state) == *state
                     && self.fleet.as_ref().is_none_or(|fleet| *fleet == it.fleet)
             });
-            return Ok(known);
+            return Ok(known.nodes);
         }
-        let named = self.nodes.iter().map(|name| resolve(known.clone(), name));
+        let named = self
+            .nodes
+            .iter()
+            .map(|name| resolve_registered(&known, name));
         let mut named = named.collect::<anyhow::Result<Vec<_>>>()?;
         let mut seen = BTreeSet::new();
         named.retain(|it| seen.insert(it.id.clone()));

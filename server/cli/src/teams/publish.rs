@@ -127,7 +127,7 @@ impl TeamClient<'_> {
             Some(id) => format!("pending change {id}"),
             None => "the serving endpoints".into(),
         };
-        let exported = ExportedFile::new(self.client, file, self.fleet, Some(self.team));
+        let exported = ExportedFile::new(self.client, file, self.fleet, Some(self.team)).await?;
         let base = ExportBase::Endpoints(endpoints.base.clone());
         if exported.is_some_and(|exported| exported.remember(base)) {
             print_stderr!(
