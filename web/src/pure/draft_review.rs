@@ -33,18 +33,6 @@ pub fn outdated_source(source: u64, current: u64) -> Option<(String, String)> {
     Some((lead, rest))
 }
 
-/// Warns that a team's endpoints have changed since version `source`, or will by its `pending` change.
-#[must_use]
-pub fn outdated_team_source(source: u64, pending: Option<u64>) -> (String, String) {
-    let rest = match pending {
-        Some(change) => format!(
-            "It lacks change {change}, which is still pending. Publishing it undoes that change."
-        ),
-        None => "Publishing it undoes the team\u{2019}s changes since then.".to_owned(),
-    };
-    (format!("Your draft started from v{source}."), rest)
-}
-
 /// Whether a version removes an endpoint, a protection or an input in use.
 #[must_use]
 pub fn takes_away(diff: &ConfigurationDiff) -> bool {

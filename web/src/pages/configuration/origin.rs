@@ -16,6 +16,8 @@ struct VersionOrigin {
     from_pipeline: bool,
     #[serde(default)]
     from_template: bool,
+    #[serde(default)]
+    teams: Vec<serde::de::IgnoredAny>,
 }
 
 /// A bold lead and the remaining text, if the version came from a template or a pipeline.
@@ -26,10 +28,11 @@ pub fn warning(store: AppStore, version: Signal<Option<u64>>) -> OriginWarning {
         let url = |number| store.fleet_path(&format!("versions/{number}?consistency=stale"));
         version.get().map_or_else(String::new, url)
     });
+    // A freeze binds the members of a team as it binds pipelines, so the flag does not tell them apart.
     let describe = |it: &VersionOrigin| {
         let (lead, source) = if it.from_template {
             ("was rendered from a template".to_owned(), "the template")
-        } else if it.from_pipeline {
+        } else if it.from_pipeline && it.teams.is_empty() {
             (
                 format!("was published by a pipeline or script, as {}", it.author),
                 "its source",

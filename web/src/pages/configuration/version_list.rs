@@ -92,7 +92,7 @@ fn row(
                     <span class="grow"></span>
                     <time title=at.map(clock::format_utc)>{when}</time>
                 </span>
-                <span class="version-text">{message} " " <small>{version.author.clone()} {version.from_pipeline.then_some(", pipeline")}</small></span>
+                <span class="version-text">{message} " " <small>{version.author.clone()} {(version.from_pipeline && version.teams.is_empty()).then_some(", pipeline")}</small></span>
             </a>
         </li>
     }

@@ -346,7 +346,7 @@ fn states_explanation(l: &License, expiring: bool) -> impl IntoView + use<> {
                 <li><MarkIcon mark=StatusMark::Held /> <b>"grace"</b> <span>{grace}</span></li>
                 <li><MarkIcon mark=StatusMark::Removed /> <b>"free"</b> <span>{free}</span></li>
             </ul>
-            <p class="note">"When no seat is free, new nodes are refused with:"</p>
+            <p class="note">"When no seat is free, a new node serves without one, and logs:"</p>
             <pre class="quote">{NO_SEAT_MESSAGE}</pre>
         </section>
     }

@@ -92,15 +92,7 @@ fn confirm_remove(store: AppStore, manager: &Manager) {
         _ => "if more do, changes are blocked until one is back. Nodes keep serving.",
     };
     let path = format!("/v1/managers/{}", route::encode(&manager.id));
-    let success_message = format!("{name} removed.");
-    let run: AsyncAction = Arc::new(move || {
-        let (path, success_message) = (path.clone(), success_message.clone());
-        Box::pin(async move {
-            api::write(Method::DELETE, &path, None, &[])
-                .await
-                .map(|_| success_message)
-        })
-    });
+    let run = api::removal_action(path, api::Consequences::Shown, format!("{name} removed."));
     confirm(
         store,
         ConfirmPrompt {
@@ -116,7 +108,9 @@ fn confirm_remove(store: AppStore, manager: &Manager) {
                 (bold, rest.to_owned()),
                 (
                     String::new(),
-                    format!("{name} keeps its files but cannot rejoin with its id."),
+                    format!(
+                        "{name} cannot rejoin with its data. The backups that it has written stay on its machine only."
+                    ),
                 ),
             ],
             required_input: Some(name.clone()),
