@@ -112,6 +112,8 @@ services:
       KRAKEND_NODE_SEED: manager-1:7000,manager-2:7000,manager-3:7000
       KRAKEND_NODE_JOIN_SECRET_FILE: /run/secrets/join/default
       KRAKEND_NODE_API_LISTEN: 0.0.0.0:7080
+      # Docker's networks. Nodes publish no port, so clients come only through the balancer.
+      KRAKEND_NODE_TRUSTED_PROXIES: 172.16.0.0/12,192.168.0.0/16
     volumes: [join-secrets:/run/secrets/join:ro]
     healthcheck:
       test: [CMD, wget, -qO, /dev/null, "http://127.0.0.1:7080/readyz"]
@@ -119,7 +121,7 @@ services:
       start_period: 1m
 
   balancer:
-    image: haproxy:2.6-alpine
+    image: haproxy:3.4-alpine
     restart: unless-stopped
     depends_on:
       publish: {condition: service_completed_successfully}
@@ -136,7 +138,7 @@ services:
     volumes: [./backend:/srv:ro]
 
   prometheus:
-    image: prom/prometheus:v2.42.0
+    image: prom/prometheus:v3.17.1
     restart: unless-stopped
     depends_on:
       https-ca: {condition: service_completed_successfully}

@@ -179,7 +179,8 @@ fleetDefaults:
   terminationGracePeriodSeconds: 60
   # Also takes nodePort, appProtocol, clusterIP, externalIPs, externalTrafficPolicy, internalTrafficPolicy, healthCheckNodePort,
   # trafficDistribution, loadBalancerClass, loadBalancerIP, loadBalancerSourceRanges, allocateLoadBalancerNodePorts, sessionAffinity,
-  # sessionAffinityConfig, ipFamilyPolicy and ipFamilies.
+  # sessionAffinityConfig, ipFamilyPolicy and ipFamilies. With the type LoadBalancer, externalTrafficPolicy defaults to Local,
+  # which preserves the clients' addresses.
   service:
     type: ClusterIP
     port: 80

@@ -106,6 +106,10 @@ spec:
   {{ $key }}: {{ toJson $value }}
   {{- end }}
   {{- end }}
+  {{- /* With `Cluster`, a gateway would see a machine's address in the place of the client's. */}}
+  {{- if and .needsClientAddress (eq ($service.type | default "") "LoadBalancer") (not $service.externalTrafficPolicy) }}
+  externalTrafficPolicy: Local
+  {{- end }}
   selector: {{- include "krakend-cluster.selector" . | nindent 4 }}
   ports:
     {{- $main := dict "name" .portName "port" ($service.port | default .defaultPort) "targetPort" .portName }}

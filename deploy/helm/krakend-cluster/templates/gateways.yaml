@@ -26,7 +26,7 @@ spec:
       {{- include "krakend-cluster.podMetadata" (merge (dict "podLabels" $hashLabel) $context) | nindent 6 }}
     spec:
       {{- include "krakend-cluster.gatewayPodSpec" $context | trim | nindent 6 }}
-{{- include "krakend-cluster.service" (merge (dict "portName" "http" "defaultPort" 80) $context) }}
+{{- include "krakend-cluster.service" (merge (dict "portName" "http" "defaultPort" 80 "needsClientAddress" true) $context) }}
 ---
 # Lets the Job `start` find the new pods, ready or not. The name changes with them, so that no cached DNS record leads to old ones.
 apiVersion: v1
