@@ -1,133 +1,21 @@
 //! Tests `krakend-node` as a drop-in replacement for `krakend`: its command line, environment variables, file formats and
 //! templates.
 
-use std::path::PathBuf;
 use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use jepsen_like_tests::backend::SampleBackend;
 use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::options::sibling_bin_dir;
-use jepsen_like_tests::ports::{loopback, reserve_many};
-use jepsen_like_tests::process::ChildProcess;
+use jepsen_like_tests::ports::reserve_many;
 use jepsen_like_tests::wait::{PollResult, until};
 use krakend_test_tools::find_krakend;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::group::TIMEOUT;
-
-type EnvVars<'e> = &'e [(&'e str, &'e str)];
-
-/// A project's directory, with a link named `krakend` in it.
-struct ProjectDir {
-    dir: tempfile::TempDir,
-    port: u16,
-}
-
-impl ProjectDir {
-    fn new() -> Result<Self> {
-        let project = Self {
-            dir: tempfile::tempdir()?,
-            port: reserve_many(1)?[0],
-        };
-        std::os::unix::fs::symlink(
-            sibling_bin_dir()?.join("krakend-node"),
-            project.path("krakend"),
-        )?;
-        Ok(project)
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.dir.path().join(name)
-    }
-
-    fn write(&self, name: &str, text: impl ToString) -> Result<()> {
-        let path = self.path(name);
-        std::fs::create_dir_all(path.parent().context("a directory")?)?;
-        Ok(std::fs::write(path, text.to_string())?)
-    }
-
-    /// A document whose only endpoint, `/a`, has this `extra_config` and calls the gateway's own health page.
-    fn document(&self, extra: &Value) -> Value {
-        let backend = json!({"host": [format!("http://{}", loopback(self.port))], "url_pattern": "/__health"});
-        json!({"version": 3, "port": self.port, "listen_ip": "127.0.0.1",
-            "endpoints": [{"endpoint": "/a", "extra_config": extra, "backend": [backend]}]})
-    }
-
-    /// Runs `krakend` to completion, expects this exit code, and returns its standard error.
-    fn krakend(&self, line: &str, environment: EnvVars<'_>, code: i32) -> Result<String> {
-        let mut command = Command::new(self.path("krakend"));
-        command
-            .args(line.split(' '))
-            .current_dir(&self.dir)
-            .env_clear();
-        let output = command.envs(environment.iter().copied()).output()?;
-        let text = String::from_utf8_lossy(&output.stderr).into_owned();
-        ensure!(
-            output.status.code() == Some(code),
-            "`{line}`: {}: {text}",
-            output.status
-        );
-        Ok(text)
-    }
-
-    async fn start(&self, line: &str, environment: EnvVars<'_>) -> Result<ChildProcess> {
-        let script = format!(
-            "cd '{}' && exec ./krakend {line}",
-            self.dir.path().display()
-        );
-        let _ = std::fs::remove_file(self.path("log"));
-        let process = ChildProcess::start_with_env(
-            "krakend",
-            "/bin/sh".as_ref(),
-            &["-c", &script],
-            environment,
-            &self.path("log"),
-        )?;
-        until("the gateway is healthy", TIMEOUT, || async {
-            let response = HttpRequest::get("/__health")
-                .send(loopback(self.port), TIMEOUT)
-                .await;
-            Ok(match response {
-                Ok(response) if response.status == 200 => PollResult::Ready(()),
-                Ok(response) => anyhow::bail!("an early client got {}", response.status),
-                Err(_) => PollResult::Pending(self.log()),
-            })
-        })
-        .await?;
-        Ok(process)
-    }
-
-    fn log(&self) -> String {
-        std::fs::read_to_string(self.path("log")).unwrap_or_default()
-    }
-
-    async fn status(&self, request: HttpRequest) -> Result<u16> {
-        Ok(request
-            .send(loopback(self.port), TIMEOUT)
-            .await?
-            .status
-            .as_u16())
-    }
-}
-
-/// The flags that choose each gateway.
-fn gateway_flags() -> Vec<String> {
-    let real = find_krakend().map(|it| format!("--gateway krakend --krakend-bin {}", it.display()));
-    ["--gateway embedded".to_owned()]
-        .into_iter()
-        .chain(real)
-        .collect()
-}
-
-async fn stop(mut process: ChildProcess) -> Result<()> {
-    process.terminate()?;
-    let status = process.wait(TIMEOUT).await?;
-    ensure!(status.success(), "{status}");
-    Ok(())
-}
+use crate::project_dir::{ProjectDir, gateway_flags, stop};
 
 #[test]
 fn the_link_takes_krakends_commands_and_exits_with_its_codes() -> Result<()> {
@@ -189,7 +77,7 @@ fn a_lint_passes_what_krakends_schema_allows() -> Result<()> {
     });
     let mut document = project.document(&allowed);
     document["extra_config"] = json!({
-        "router": {"disable_gzip": true, "decompress_gzip": true},
+        "router": {"disable_gzip": true, "decompress_gzip": true, "trusted_proxies": ["10.0.0.1"]},
         "security/http": {"hpkp_public_key": "pin"},
     });
     project.write("allowed.json", document)?;
@@ -251,12 +139,12 @@ fn check_compiles_named_scripts_and_only_warns_of_missing_files() -> Result<()> 
         "{output}"
     );
     project.krakend("check --strict -c krakend.json", &[], 1)?;
-    // KrakenD's schema allows a filter that does nothing, so a lint passes.
+    // KrakenD's schema allows a filter that does nothing, but the check fails.
     let mut filtered = project.document(&json!({}));
     filtered["endpoints"][0]["output_encoding"] = json!("no-op");
     filtered["endpoints"][0]["backend"][0]["deny"] = json!(["scope"]);
     project.write("filtered.json", filtered)?;
-    let output = project.krakend("check -l -c filtered.json", &[], 0)?;
+    let output = project.krakend("check -l -c filtered.json", &[], 1)?;
     ensure!(output.contains("lacks a protection"), "{output}");
     project.write("tag.lua", "function tag( end")?;
     project.krakend("check -c krakend.json", &[], 1)?;
@@ -337,7 +225,7 @@ async fn auto_does_not_mistake_the_link_for_a_real_krakend() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reload_refuses_what_a_publication_refuses_and_a_start_only_warns() -> Result<()> {
+async fn a_reload_refuses_what_a_publication_refuses_and_a_start_closes() -> Result<()> {
     let project = ProjectDir::new()?;
     let misspelt = json!({"auth/validater": {"alg": "HS256"}});
     let broken = json!({"modifier/lua-proxy": {"sources": ["broken.lua"], "pre": "tag()"}});
@@ -348,7 +236,7 @@ async fn a_reload_refuses_what_a_publication_refuses_and_a_start_only_warns() ->
         let process = project
             .start(&format!("run {gateway} -c krakend.json"), &[])
             .await?;
-        ensure!(project.log().contains("NOT PROTECTED"), "{}", project.log());
+        ensure!(project.status(HttpRequest::get("/a")).await? == 503);
         for (extra, outcome, count) in [
             (&misspelt, "reloaded krakend.json", 1),
             (&closed, "reloaded krakend.json", 2),

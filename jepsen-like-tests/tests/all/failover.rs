@@ -107,7 +107,7 @@ async fn a_limit_tells_the_clients_of_a_balancer_apart_with_either_gateway() -> 
             Some(binary) => format!("gateway: krakend\nkrakend_bin: {}", binary.display()),
             None => "gateway: embedded".to_owned(),
         };
-        format!("{gateway}\nproxy_protocol_from: [127.0.0.77, 10.0.0.0/8]")
+        format!("{gateway}\ntrusted_proxies: none\nproxy_protocol_from: [127.0.0.77, 10.0.0.0/8]")
     };
     let fleet = TestFleet::start_with_each_settings(1, settings).await?;
     let mut document = fleet.document("limited");

@@ -24,10 +24,13 @@ async fn answers_of_both_gateways_are_compared_by_endpoint_while_krakend_serves(
     let path_of = |name: &str| dir.path().join(name);
     let endpoint =
         |path: &str| json!({"endpoint": path, "backend": [{"url_pattern": "/users/{id}"}]});
-    let document = json!({
+    let mut document = json!({
         "version": 3, "port": ports[0], "host": [backend.url()],
         "endpoints": [endpoint("/users/{id}"), endpoint("/people/{id}")],
     });
+    // The gateways differ here: only KrakenD lets a script load files.
+    let script = json!({"pre": "if dofile == nil then custom_error('no', 400) end"});
+    document["endpoints"][1]["extra_config"] = json!({"modifier/lua-endpoint": script});
     std::fs::write(path_of("krakend.json"), document.to_string())?;
     let settings = format!(
         "name: one\ngateway: krakend\nkrakend_bin: {}\nconfig: {}\ndata_dir: {}\ngossip_listen: {}\napi_listen: {}\n",
@@ -68,9 +71,7 @@ async fn answers_of_both_gateways_are_compared_by_endpoint_while_krakend_serves(
     let comparing = tokio::spawn(async move { compare.output().await });
     while !comparing.is_finished() {
         get("/users/7").await?;
-        // The gateways differ here: KrakenD forwards this path to the backend, while the embedded gateway rejects the path
-        // traversal.
-        get("/people/%2E%2E").await?;
+        get("/people/7").await?;
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }
     let output = comparing.await??;

@@ -1,50 +1,38 @@
-//! A fleet moves from KrakenD 2.13 to the reference build's 3.0 mode and back, node by node and under load.
+//! A fleet moves from KrakenD 2.13 to KrakenD 3 and back, node by node and under load.
 
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::wait::{PollResult, until};
-use krakend_test_tools::find_krakend;
+use krakend_test_tools::{find_krakend, find_krakend_3};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use crate::common;
 use crate::group::TIMEOUT;
 use crate::test_fleet::clients::{ClientBehaviour, LoadClients};
 use crate::test_fleet::{NODES, TestFleet};
 
 const OLD_RELEASE: &str = "2.13.8";
-const NEW_RELEASE: &str = "3.0.5";
+const NEW_RELEASE: &str = "3.0.8";
 const LONG_VALIDATOR: &str = "github.com/devopsfaith/krakend-jose/validator";
 
 /// Each node's `krakend`, which a test replaces as a package manager would.
 struct KrakendInstallations {
     dir: tempfile::TempDir,
-    reference: PathBuf,
+    old: PathBuf,
+    new: PathBuf,
 }
 
 impl KrakendInstallations {
     fn new() -> Result<Option<Self>> {
-        let Some(reference) = find_krakend() else {
+        let (Some(old), Some(new)) = (find_krakend(), find_krakend_3()) else {
             return Ok(None);
         };
-        let mut version = Command::new(&reference);
-        version
-            .arg("version")
-            .env("REFERENCE_KRAKEND_VERSION", NEW_RELEASE);
-        if !String::from_utf8_lossy(&version.output()?.stderr).contains(NEW_RELEASE) {
-            common::report_skipped(
-                "an upgrade to KrakenD 3: only the reference build has a 3.0 mode",
-            );
-            return Ok(None);
-        }
         let dir = tempfile::tempdir()?;
-        let installations = Self { dir, reference };
+        let installations = Self { dir, old, new };
         (0..NODES).try_for_each(|node| installations.install(node, OLD_RELEASE))?;
         Ok(Some(installations))
     }
@@ -54,14 +42,12 @@ impl KrakendInstallations {
     }
 
     fn install(&self, node: usize, release: &str) -> Result<()> {
-        let mode = if release == OLD_RELEASE { "" } else { release };
-        let reference = self.reference.display();
+        let binary = match release {
+            OLD_RELEASE => &self.old,
+            _ => &self.new,
+        };
         let new = self.dir.path().join("new");
-        std::fs::write(
-            &new,
-            format!("#!/bin/sh\nREFERENCE_KRAKEND_VERSION={mode} exec '{reference}' \"$@\"\n"),
-        )?;
-        std::fs::set_permissions(&new, std::fs::Permissions::from_mode(0o755))?;
+        std::os::unix::fs::symlink(binary, &new)?;
         Ok(std::fs::rename(new, self.path(node))?)
     }
 
@@ -86,6 +72,9 @@ fn document(fleet: &TestFleet, version: u8, proxy: &Value) -> Value {
         json!([{"url_pattern": "/users/7"}, {"url_pattern": "/documents/of-{resp0_user_id}"}]);
     document["endpoints"][2] =
         json!({"endpoint": "/sequence", "backend": backends, "extra_config": {"proxy": proxy}});
+    // KrakenD 2 would follow a `..` in the first backend's response.
+    document["@accepted_findings"] =
+        json!(["GET /sequence -> /documents/of-{resp0_user_id}: url_pattern"]);
     document
 }
 

@@ -228,7 +228,12 @@ async fn a_fourth_manager_joins_by_token_leads_and_is_removed() -> Result<()> {
     });
     list.await?;
     // A leader that is being removed transfers leadership first.
-    group.command(&["managers", "remove", "manager-4"]).await?;
+    let unconfirmed = group.command(&["managers", "remove", "manager-4"]).await;
+    let refusal = format!("{:#}", unconfirmed.err().context("it needs --yes")?);
+    ensure!(refusal.contains("the backups that manager-4"), "{refusal}");
+    group
+        .command(&["managers", "remove", "manager-4", "--yes"])
+        .await?;
     let list = group
         .wait_for_managers("three again", |list| list.len() == 3)
         .await?;
@@ -292,7 +297,7 @@ async fn a_retry_of_a_change_gets_the_first_answer_and_changes_nothing() -> Resu
         path: format!("/v1/managers/{to}"),
         ..HttpRequest::default()
     };
-    for request in [transfer, remove] {
+    for request in [transfer, remove.header("x-confirm-removal", "true")] {
         let key = format!("once {}", request.path);
         let request = request.header("idempotency-key", key);
         let first = api.send(&request).await?.ok()?;

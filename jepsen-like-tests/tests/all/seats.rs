@@ -205,6 +205,14 @@ async fn fifty_nodes_at_once_never_take_an_eleventh_seat_and_come_in_when_the_li
         })
     });
     println!("{}", alarm.await?["message"]);
+    for manager in (0..3).filter(|manager| *manager != leader) {
+        until("the list has the nodes without a seat", TIMEOUT, || async {
+            let list = group.get(manager, "/v1/nodes").await?;
+            let count = list["seatless"].as_array().map_or(0, Vec::len);
+            Ok(PollResult::ready_if(count == NODES - 10, count.to_string()))
+        })
+        .await?;
+    }
     stop.store(true, Ordering::SeqCst);
     let observations = watching.await?;
     let reported = node_events(&group).await?;

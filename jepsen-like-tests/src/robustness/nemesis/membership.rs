@@ -266,6 +266,7 @@ impl FaultInjector {
             path: format!("/v1/managers/{}", found.id),
             ..HttpRequest::default()
         };
+        let request = request.header("x-confirm-removal", "true");
         self.send_to_any(request, number).await.status() == Some(204)
     }
 
