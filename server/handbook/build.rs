@@ -23,6 +23,7 @@ const SOURCES: &[&str] = &[
     "server/gateway/README.md",
     "server/limiter/README.md",
     "server/tools/bench/FIGURES.md",
+    "server/tools/krakend-3/README.md",
     "server/tools/reference-krakend/README.md",
     "CHANGELOG.md",
     "SECURITY.md",
