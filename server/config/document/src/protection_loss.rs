@@ -33,6 +33,9 @@ impl<'v> ProtectionLoss<'v> {
         for (old, new) in [(old, new)].into_iter().chain(backends) {
             found.extend(Self::switched_off(old, new));
             for loss in losses(old, new) {
+                if loss.is_corrected_spelling(old, new) {
+                    continue;
+                }
                 let Self::Setting { name: "deny", .. } = loss else {
                     found.push(loss);
                     continue;
@@ -46,6 +49,22 @@ impl<'v> ProtectionLoss<'v> {
             }
         }
         found
+    }
+
+    /// Whether an unknown namespace has given its options to a known one, as the check advises.
+    fn is_corrected_spelling(self, old: &Value, new: &Value) -> bool {
+        let Self::Setting { name, option: None } = self else {
+            return false;
+        };
+        let Some(options) = namespace(old, name) else {
+            return false;
+        };
+        NamespaceSpec::find(name).is_none()
+            && namespaces_of(new).into_iter().any(|(added, same)| {
+                same == options
+                    && NamespaceSpec::find(added).is_some()
+                    && namespace(old, added).is_none()
+            })
     }
 
     /// The namespaces that stay, but lose a list of rules, or only count what they would reject.
@@ -99,6 +118,21 @@ impl<'v> ProtectionLoss<'v> {
             Self::DeletedField(field) | Self::DeniedField(field) => {
                 format!("no longer hides {field:?}")
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn correcting_a_misspelt_namespace_loses_nothing() {
+        let with = |name: &str| serde_json::json!({"extra_config": {name: {"alg": "RS256"}}});
+        let misspelt = with("auth/validater");
+        for (name, losses) in [("auth/validator", 0), ("auth/validatr", 1)] {
+            let renamed = with(name);
+            assert_eq!(ProtectionLoss::between(&misspelt, &renamed).len(), losses);
         }
     }
 }
