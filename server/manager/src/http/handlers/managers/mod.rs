@@ -1,5 +1,6 @@
 //! Handlers with which an operator changes the group's membership or its leader.
 
+mod consequences;
 pub mod transfer_intent;
 
 use std::{sync::Arc, time::Instant};
@@ -18,6 +19,7 @@ use serde::Deserialize;
 use utoipa::ToSchema;
 use uuid::Uuid;
 
+use self::consequences::removal_consequences;
 use super::{
     group,
     join_tokens::{self, JoinTokenSpec, default_ttl},
@@ -122,26 +124,6 @@ pub async fn remove(
     };
     let written = apply_and_record(&api, change_request, member, ManagerChange::Removed).await?;
     Ok(no_content(written))
-}
-
-/// A learner has no vote, and writes no backups, so its removal loses nothing.
-fn removal_consequences(members: &[MemberStatus], removed: &MemberStatus) -> Vec<String> {
-    if !removed.voter {
-        return Vec::new();
-    }
-    let name = &removed.node.name;
-    let remaining = members
-        .iter()
-        .filter(|member| member.voter && member.id != removed.id)
-        .count();
-    let mut consequences = vec![
-        format!("{name} cannot rejoin with its data"),
-        format!("the backups that {name} has written stay on its machine only"),
-    ];
-    if remaining < 3 {
-        consequences.push("the group takes no changes while any remaining manager is down".into());
-    }
-    consequences
 }
 
 /// Promote a learner to voter now; returns 409 `silent-manager` if it is unreachable, or `catching-up` if it lags behind
