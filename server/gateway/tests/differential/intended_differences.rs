@@ -277,6 +277,18 @@ const INTENDED_DIFFERENCES: &[IntendedDifference] = &[
         reason: "a response that is nested too deeply for a rule is rejected",
     },
     IntendedDifference {
+        mismatch: "",
+        applies: |difference| {
+            let backends = difference.endpoint["backend"].as_array();
+            // The mock sends JSON for the path that the modifier sets.
+            backends.into_iter().flatten().any(|backend| {
+                let modifiers = &backend["extra_config"]["modifier/martian"];
+                backend["encoding"] == "rss" && modifiers["url.Modifier"].is_object()
+            })
+        },
+        reason: "JSON feeds are refused",
+    },
+    IntendedDifference {
         mismatch: "header cache-control",
         applies: |difference| {
             let mut headers = difference.ours.response.headers.iter();
