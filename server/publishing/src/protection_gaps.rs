@@ -82,6 +82,14 @@ pub(crate) fn new_gaps(
     document: &[u8],
     report: &ConfigReport,
 ) -> Vec<Finding> {
+    // The comparison checks two more documents, which a sound one does not need.
+    if !report
+        .summary
+        .iter()
+        .any(|group| group.first.drops_protection)
+    {
+        return Vec::new();
+    }
     let gateways = serving_gateways(state, fleet);
     let served = served_documents(state, fleet);
     let served = served.flat_map(|document| protection_gaps(&document, gateways));

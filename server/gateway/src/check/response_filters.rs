@@ -91,7 +91,14 @@ fn check_denied_names(linter: &mut ConfigLinter, backend: &ConfigObject<'_>, den
             || parents.any(|parent| field.starts_with(&format!("{parent}.")))
             || mapping.is_some_and(|names| names.values().any(|name| name == first))
     };
-    if let Some(field) = denied.iter().find(is_unseen) {
+    let is_json = backend
+        .non_empty_string("encoding")
+        .is_none_or(|name| name == "json");
+    let is_item_field = |field: &String| !["", "collection"].contains(&field.as_str());
+    if is_json && backend.boolean("is_collection") && denied.iter().any(is_item_field) {
+        let message = r#""deny" does not reach the items of a collection; use a flatmap_filter that deletes "collection.*.NAME""#;
+        linter.warn_no_effect(backend.pointer_to("deny"), message);
+    } else if let Some(field) = denied.iter().find(is_unseen) {
         let message = format!(
             "\"deny\" does not remove {field:?} as the response shows it: it takes the backend's own names below \"target\", before \"mapping\" and \"group\", and no * or index; for the items of a list, use a flatmap_filter"
         );

@@ -1,9 +1,9 @@
-//! Reports CEL rules on a header or parameter that never reaches them. A rule sees the request as it
+//! Reports CEL rules on a header, parameter or status that never reaches them. A rule sees the request as it
 //! goes to the backends, so one that forbids such an input admits everybody.
 
 use super::linter::{ConfigLinter, ConfigObject};
 use super::response_filters::namespace;
-use crate::config::model::{AllowList, EndpointConfig};
+use crate::config::model::{AllowList, BackendEncoding, EndpointConfig, OutputEncoding};
 use crate::features::API_KEYS_NAMESPACE;
 use crate::features::validation::cel;
 
@@ -38,8 +38,21 @@ pub fn check(linter: &mut ConfigLinter, owner: &ConfigObject<'_>, endpoint: &End
             inputs.find_map(|input| absence(&input.variable, &input.key, endpoint))
         {
             linter.warn_no_effect(format!("{pointer}/{index}/check_expr"), &message);
+        } else if source.contains("resp_metadata_") && !has_metadata(endpoint) {
+            let message = "a decoded response has no status or headers, so that part of the rule always decides alike; use resp_completed, or the no-op encoding";
+            linter.warn_no_effect(format!("{pointer}/{index}/check_expr"), message);
         }
     }
+}
+
+fn has_metadata(endpoint: &EndpointConfig) -> bool {
+    endpoint.output_encoding == OutputEncoding::NoOp
+        || endpoint.backends.iter().any(|backend| {
+            let options = backend.extra.get("backend/http");
+            backend.encoding == BackendEncoding::NoOp
+                || backend.extra.get("modifier/lua-backend").is_some()
+                || options.is_some_and(|options| options["return_error_details"].is_string())
+        })
 }
 
 fn absence(variable: &str, key: &str, endpoint: &EndpointConfig) -> Option<String> {

@@ -70,6 +70,11 @@ fn a_gap_is_reported_for_the_gateways_that_have_it() {
         (rule("!('X-Debug' in req_headers)"), all),
         (rule("!('admin' in req_querystring)"), all),
         (rule("!has(req_params.User)"), all),
+        (rule("resp_metadata_status != 500"), all),
+        (
+            backend(json!({"url_pattern": "/", "is_collection": true, "deny": ["ssn"]})),
+            all,
+        ),
         (rule("'User-Agent' in req_headers"), [0; 4]),
         (
             backend(json!({"url_pattern": "/", "deny": ["items[].ssn"]})),

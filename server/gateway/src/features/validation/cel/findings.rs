@@ -139,6 +139,11 @@ pub fn is_token_rule(source: &str) -> bool {
 }
 
 pub fn inputs_of(source: &str) -> Vec<NamedInput> {
+    // Parsing is the costly part of a check.
+    let maps = ["req_headers", "req_params", "req_querystring"];
+    if !maps.iter().any(|name| source.contains(name)) {
+        return Vec::new();
+    }
     compile(source, &VARIABLES).map_or_else(|_| Vec::new(), |program| named_inputs(&program))
 }
 
