@@ -150,6 +150,8 @@ pub struct ProxyResponse {
     pub errors: Vec<BackendCallError>,
     /// The status of a failed backend whose error became the data, by `return_error_details`.
     pub detailed_status: Option<StatusCode>,
+    /// Whether every backend has failed, and the data is only the endpoint's `static`. That needs no filter.
+    pub is_fallback: bool,
 }
 
 impl ProxyResponse {
@@ -163,6 +165,7 @@ impl ProxyResponse {
             body: None,
             raw_text: None,
             detailed_status: None,
+            is_fallback: false,
             errors: Vec::new(),
         }
     }

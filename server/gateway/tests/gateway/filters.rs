@@ -35,6 +35,21 @@ async fn a_partial_response_is_filtered() {
 }
 
 #[tokio::test]
+async fn static_data_that_replaces_a_failure_passes_the_filters() {
+    let backend = MockBackend::start().await;
+    backend.stub("/orders", 503, "application/json", "{}");
+    let extra = json!({
+        "proxy": {"static": {"strategy": "errored", "data": {"orders": []}}},
+        "validation/cel": [{"check_expr": "resp_completed"}],
+        "modifier/lua-proxy": {"post": "response.load():data():del('orders')"},
+    });
+    let backends = json!([{"url_pattern": "/orders"}]);
+    let endpoint = json!({"endpoint": "/me", "backend": backends, "extra_config": extra});
+    let gateway = TestGateway::start(&backend, &endpoint.to_string());
+    assert_eq!(gateway.get("/me").await.body, r#"{"orders":[]}"#);
+}
+
+#[tokio::test]
 async fn a_client_cannot_have_the_body_compressed_for_a_script() {
     let backend = MockBackend::start().await;
     let script = "local r = response.load() r:body(r:body())";

@@ -113,6 +113,7 @@ impl StaticDataLayer {
         let mut response = result.unwrap_or_else(|error| {
             let mut response = ProxyResponse::from_data(LazyJson::empty_object());
             response.is_complete = false;
+            response.is_fallback = true;
             response.errors.push(error);
             response
         });

@@ -162,6 +162,7 @@ impl ScriptResponse {
     pub fn into_response(self) -> ProxyResponse {
         ProxyResponse {
             detailed_status: None,
+            is_fallback: false,
             data: self.data,
             is_complete: self.is_complete,
             status: StatusCode::from_u16(self.status).unwrap_or(StatusCode::OK),

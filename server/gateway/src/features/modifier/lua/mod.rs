@@ -114,6 +114,9 @@ impl LuaProxyLayer {
             ScriptResponse::empty()
         } else {
             let mut response = self.next.call(request).await?;
+            if response.is_fallback {
+                return Ok(response);
+            }
             errors = std::mem::take(&mut response.errors);
             ScriptResponse::new(response)
         });

@@ -272,6 +272,9 @@ impl CelLayer {
             }
         }
         let response = self.next.call(request).await?;
+        if response.is_fallback {
+            return Ok(response);
+        }
         // Unlike KrakenD, this checks a partial response too.
         let Some(rules) = &self.response_rules else {
             return Ok(response);

@@ -276,12 +276,9 @@ fn describe_mismatch(name: &str, operands: &[&IdedExpr], types: &[CelType]) -> S
     } else if let Some(list) = find(&|own| *own == CelType::list(CelType::Text))
         && list.starts_with("re")
     {
-        let first = if has_number {
-            format!("int({list}[0])")
-        } else {
-            format!("{list}[0]")
-        };
-        format!("{list} is a list, so write {first}")
+        // A client can repeat a header or a parameter, so the first value proves nothing.
+        let value = if has_number { "int(value)" } else { "value" };
+        format!("{list} is a list, so write {list}.all(value, {value} …)")
     } else if let Some(text) = find(&|own| *own == CelType::Text)
         && has_number
     {
@@ -325,17 +322,17 @@ mod tests {
         for (source, advice) in [
             (
                 "req_headers['X-Plan'] != 'free'",
-                "write req_headers['X-Plan'][0]",
+                "write req_headers['X-Plan'].all(value, value",
             ),
             (
                 "req_querystring.key in ['a']",
-                "write req_querystring.key[0]",
+                "write req_querystring.key.all(",
             ),
             (
                 "req_headers['X-A'].startsWith('s')",
-                "write req_headers['X-A'][0]",
+                "write req_headers['X-A'].all(",
             ),
-            ("req_querystring.n < 5", "write int(req_querystring.n[0])"),
+            ("req_querystring.n < 5", "all(value, int(value)"),
             ("req_params.Id < 100", "int(req_params.Id)"),
             ("req_headers['X-A'] != null", "is never null"),
             ("resp_metadata_status == 200.0", "int() or double()"),
