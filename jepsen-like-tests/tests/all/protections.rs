@@ -98,17 +98,22 @@ async fn no_gateway_leaks_through_caches_parameters_or_its_log() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_served_gap_raises_an_incident_and_blocks_only_its_own_edit() -> Result<()> {
-    let fleet = TestFleet::start_with_each_settings(1, |_| "gateway: embedded".to_owned()).await?;
+    let settings = |node| match node {
+        0 => "gateway: embedded".to_owned(),
+        _ => "gateway: embedded\ntrusted_proxies: none".to_owned(),
+    };
+    let fleet = TestFleet::start_with_each_settings(1, settings).await?;
     let mut document = fleet.document("limited");
     document["endpoints"][0]["extra_config"] = limit_by_address();
     let output = fleet.publish(&document, "", 1).await?;
-    ensure!(output.contains("trusted_proxies"), "{output}");
+    ensure!(output.contains("is missing on node-1"), "{output}");
     fleet
         .publish(&document, "--allow-warnings --wait", 0)
         .await?;
     until("the incident", TIMEOUT, || async {
         let incidents = fleet.get("/v1/incidents").await?.to_string();
-        let is_raised = incidents.contains("protection-ineffective");
+        let is_raised =
+            incidents.contains("protection-ineffective") && incidents.contains("missing on node-1");
         Ok(PollResult::ready_if(is_raised, incidents))
     })
     .await?;

@@ -64,7 +64,10 @@ fn lost_protections(document: &[u8]) -> Vec<Consequence> {
             });
         Consequence {
             kind: ConsequenceKind::LostProtection,
-            description: format!("on KrakenD CE, {}", gap.message),
+            description: format!(
+                "depending on the nodes' KrakenD, which is unknown yet, {}",
+                gap.message
+            ),
             declaration: Some(ExpectedFinding {
                 kind: FindingKind::LostProtection,
                 endpoint,

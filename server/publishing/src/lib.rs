@@ -50,7 +50,7 @@ pub use history::DroppedChanges;
 pub use ignored_features::serving_edition;
 pub use losses::UndeclaredLosses;
 pub use promotion::{PromotedDraft, Promotion, PromotionError};
-pub use protection_gaps::{definite_gaps, serving_gateways};
+pub use protection_gaps::{definite_gaps, missing_proxies_advice, serving_gateways};
 pub use publication::{Draft, DraftBase, Prediction, check, publish};
 pub use queue::{advance_queue, queue_command};
 pub use rollback::{restore, undo};

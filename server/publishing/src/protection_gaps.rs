@@ -19,6 +19,7 @@ use crate::validation::all_have_fc_enable;
 
 /// An error response lists at most this many findings.
 const MAX_LISTED_FINDINGS: usize = 200;
+const MAX_NAMED_NODES: usize = 10;
 
 pub fn serving_gateways(state: &ClusterState, fleet: &FleetName) -> ServingGateways {
     let mut nodes = Vec::from_iter(running_nodes(state, fleet));
@@ -29,18 +30,10 @@ pub fn serving_gateways(state: &ClusterState, fleet: &FleetName) -> ServingGatew
                 .filter(|node| node.state == NodeState::Down),
         );
     }
-    let names_proxies = |node: &&NodeRecord| {
-        let profile = state.node_profile(node.id);
-        profile.is_some_and(|profile| {
-            profile
-                .overrides
-                .contains_key(node_members::PROXIES_SETTING)
-        })
-    };
     let mut gateways = ServingGateways {
         has_krakend: nodes.is_empty()
             && state.declared_gateway(fleet) == Some(GatewayKind::Krakend),
-        all_name_proxies: !nodes.is_empty() && nodes.iter().all(names_proxies),
+        all_name_proxies: !nodes.is_empty() && nodes.iter().all(|node| names_proxies(state, node)),
         ..ServingGateways::default()
     };
     for node in nodes
@@ -51,6 +44,32 @@ pub fn serving_gateways(state: &ClusterState, fleet: &FleetName) -> ServingGatew
         gateways.add_krakend(release, is_enterprise_version(release));
     }
     gateways
+}
+
+fn names_proxies(state: &ClusterState, node: &NodeRecord) -> bool {
+    let profile = state.node_profile(node.id);
+    profile.is_some_and(|profile| {
+        profile
+            .overrides
+            .contains_key(node_members::PROXIES_SETTING)
+    })
+}
+
+/// Names the nodes that lack the setting `trusted_proxies`, if others of the fleet have it.
+pub fn missing_proxies_advice(state: &ClusterState, fleet: &FleetName) -> Option<String> {
+    let (having, lacking): (Vec<_>, Vec<_>) =
+        running_nodes(state, fleet).partition(|node| names_proxies(state, node));
+    if having.is_empty() || lacking.is_empty() {
+        return None;
+    }
+    let names = lacking.iter().take(MAX_NAMED_NODES);
+    let mut names = Vec::from_iter(names.map(|node| node.name.as_str())).join(", ");
+    if lacking.len() > MAX_NAMED_NODES {
+        names += &format!(" and {} more", lacking.len() - MAX_NAMED_NODES);
+    }
+    Some(format!(
+        "the setting trusted_proxies counts only if every node has it, and is missing on {names}"
+    ))
 }
 
 /// The gaps of a stored document that no value of a node can close.
@@ -82,14 +101,6 @@ pub(crate) fn new_gaps(
     document: &[u8],
     report: &ConfigReport,
 ) -> Vec<Finding> {
-    // The comparison checks two more documents, which a sound one does not need.
-    if !report
-        .summary
-        .iter()
-        .any(|group| group.first.drops_protection)
-    {
-        return Vec::new();
-    }
     let gateways = serving_gateways(state, fleet);
     let served = served_documents(state, fleet);
     let served = served.flat_map(|document| protection_gaps(&document, gateways));
@@ -106,7 +117,12 @@ pub(crate) fn new_gaps(
         ),
         ..finding.clone()
     });
-    errors.collect()
+    let mut errors = Vec::from_iter(errors);
+    if let (Some(first), Some(advice)) = (errors.first_mut(), missing_proxies_advice(state, fleet))
+    {
+        first.message += &format!("; {advice}");
+    }
+    errors
 }
 
 /// The served subjects under which `gaps` has nothing that is written differently.

@@ -42,6 +42,14 @@ pub struct EndpointPair<'v> {
     pub new: &'v Value,
 }
 
+impl EndpointPair<'_> {
+    /// Whether nothing but the method, at most, relates the two.
+    pub fn is_guess(&self) -> bool {
+        let mut evidence = EVIDENCE.iter();
+        !evidence.any(|traits| signature(traits, self.old) == signature(traits, self.new))
+    }
+}
+
 /// Pairs each new endpoint with the old one of the same route, or else with the removed one that it
 /// resembles most. Endpoints that resemble each other equally are paired in the order given.
 pub fn pair_endpoints<'v>(

@@ -12,7 +12,9 @@ use serde_json::Value;
 
 use crate::{
     document::raw_document,
-    publishing::{definite_gaps, running_nodes, serving_edition, serving_gateways},
+    publishing::{
+        definite_gaps, missing_proxies_advice, running_nodes, serving_edition, serving_gateways,
+    },
 };
 
 /// Parses a fleet's serving version once.
@@ -58,7 +60,7 @@ impl IgnoredFeatureMonitor {
             .get_or_insert_with(|| VersionScan::new(state, version, inputs));
         scan.findings
             .iter()
-            .map(|summary| summary.alarm(version))
+            .map(|summary| summary.alarm(state, version))
             .collect()
     }
 }
@@ -115,12 +117,17 @@ impl FindingSummary {
         })
     }
 
-    fn alarm(&self, version: &VersionRecord) -> ActiveAlarm {
+    fn alarm(&self, state: &ClusterState, version: &VersionRecord) -> ActiveAlarm {
         let fleet = &version.fleet;
         let first = &self.first_description;
         let mut description = format!("in v{} of fleet {fleet}, {first}", version.number);
         if self.count > 1 {
             description += &format!(" (and {} more)", self.count - 1);
+        }
+        if self.kind == AlarmKind::ProtectionIneffective
+            && let Some(advice) = missing_proxies_advice(state, fleet)
+        {
+            description += &format!("; {advice}");
         }
         let team = self.team.clone();
         ActiveAlarm::new(self.kind, version.published_ms, description)

@@ -91,7 +91,8 @@ pub fn consequences(
     };
     finder.compare_services(&old.root, &new.root);
     let team_of_path = |path: &str| usage.state.team_of_path(usage.fleet, path);
-    for (from, to) in ComparedEndpoints::of(old, new, team_of_path).pairs {
+    let compared = ComparedEndpoints::of(old, new, team_of_path);
+    for (from, to) in compared.pairs.iter().cloned() {
         let before = &old.endpoints[&from];
         let after = &new.endpoints[&to];
         if is_same_value(before, after) {
@@ -99,7 +100,10 @@ pub fn consequences(
         }
         // A declaration names the route that its author has touched, which a team owns.
         let falls_through = !new.endpoints.contains_key(&from) && old.endpoints.contains_key(&to);
-        let mut subject = Subject::endpoint(&from, &to, if falls_through { &from } else { &to });
+        let mut subject = Subject::endpoint(
+            compared.name(&from, &to),
+            if falls_through { &from } else { &to },
+        );
         subject.is_partial = from != to && new.endpoints.contains_key(&from);
         finder.add_protections(&subject, before, after);
         if from.1 == to.1 {
@@ -119,11 +123,7 @@ fn route((path, method): &EndpointKey) -> String {
 }
 
 impl Subject {
-    fn endpoint(from: &EndpointKey, to: &EndpointKey, declared: &EndpointKey) -> Self {
-        let mut name = route(to);
-        if from != to {
-            name += &format!(" (in place of {})", route(from));
-        }
+    fn endpoint(name: String, declared: &EndpointKey) -> Self {
         let (path, method) = declared.clone();
         let method = Some(method);
         Self {

@@ -1,7 +1,7 @@
 //! Finds the protections that a version drops or changes. An endpoint is compared with the one whose requests it takes over, or
 //! which it seems to replace under another path or method.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use krakend_api::EndpointProtection;
 use krakend_document::matcher::{MatchMode, RouteTransfers, pair_endpoints};
@@ -29,6 +29,8 @@ pub(super) fn protection_of(endpoint: &Value) -> EndpointProtection {
 pub(super) struct ComparedEndpoints {
     /// The old key and the new one.
     pub pairs: Vec<(EndpointKey, EndpointKey)>,
+    /// The pairs of a removed and an added endpoint that do not resemble each other.
+    guesses: BTreeSet<(EndpointKey, EndpointKey)>,
     /// False if too many routes overlap to compare them all.
     pub is_complete: bool,
 }
@@ -47,20 +49,40 @@ impl ComparedEndpoints {
             }
         }
         let mut pairs = Vec::new();
+        let mut guesses = BTreeSet::new();
         for [before, after] in by_owner.values() {
             for pair in pair_endpoints(before, after, MatchMode::Version) {
-                pairs.push((endpoint_key(pair.old), endpoint_key(pair.new)));
+                let keys = (endpoint_key(pair.old), endpoint_key(pair.new));
+                if keys.0 != keys.1 && pair.is_guess() {
+                    guesses.insert(keys.clone());
+                }
+                pairs.push(keys);
             }
         }
         let transfers = RouteTransfers::between(&old.endpoints, &new.endpoints);
         for transfer in &transfers.all {
-            pairs.push((transfer.from.clone(), transfer.to.clone()));
+            let keys = (transfer.from.clone(), transfer.to.clone());
+            guesses.remove(&keys);
+            pairs.push(keys);
         }
         pairs.sort_unstable();
         pairs.dedup();
         Self {
             pairs,
+            guesses,
             is_complete: transfers.is_complete,
+        }
+    }
+
+    /// Such as `GET /v2/a (in place of GET /a)`.
+    pub fn name(&self, from: &EndpointKey, to: &EndpointKey) -> String {
+        let [old, new] = [from, to].map(|(path, method)| format!("{method} {path}"));
+        if from == to {
+            new
+        } else if self.guesses.contains(&(from.clone(), to.clone())) {
+            format!("{new} (if it replaces {old})")
+        } else {
+            format!("{new} (in place of {old})")
         }
     }
 }
@@ -72,16 +94,13 @@ pub fn protection_changes<O: Ord>(
 ) -> ProtectionChanges {
     let mut changes = ProtectionChanges::default();
     changes.add("the service", &old.root, &new.root);
-    let ComparedEndpoints { pairs, is_complete } = ComparedEndpoints::of(old, new, owner_of_path);
-    if !is_complete {
+    let compared = ComparedEndpoints::of(old, new, owner_of_path);
+    if !compared.is_complete {
         let unknown = "those of routes that overlap in part, which are too many to compare";
         changes.changed.push(unknown.into());
     }
-    for (from @ (old_path, old_method), to @ (path, method)) in &pairs {
-        let mut location = format!("endpoint {method} {path}");
-        if from != to {
-            location += &format!(" (in place of {old_method} {old_path})");
-        }
+    for (from, to) in &compared.pairs {
+        let location = format!("endpoint {}", compared.name(from, to));
         changes.add(&location, &old.endpoints[from], &new.endpoints[to]);
     }
     changes
@@ -238,5 +257,15 @@ mod tests {
                 "{old} {found:?}"
             );
         }
+    }
+
+    #[test]
+    fn a_guessed_successor_is_named_as_a_guess() {
+        let limit = json!({"qos/ratelimit/router": {"max_rate": 1}});
+        let old = [endpoint("GET /login", "/l", limit)];
+        let new = [endpoint("GET /invoices", "/i", json!({}))];
+        let lost =
+            r#""qos/ratelimit/router" of endpoint GET /invoices (if it replaces GET /login)"#;
+        assert_eq!(changes(&old, &new).lost, [lost]);
     }
 }

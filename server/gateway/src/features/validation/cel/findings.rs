@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use cel::Value;
 use cel::common::ast::IdedExpr;
+use cel::common::ast::operators::{CONDITIONAL, LOGICAL_AND, LOGICAL_OR};
 use krakend_redact::is_unfilled;
 use serde_json::Value as JsonValue;
 
@@ -96,17 +97,37 @@ fn check_references(
     let used = VARIABLES
         .into_iter()
         .filter(|it| references.has_variable(it));
-    let mut pairs = used.flat_map(|name| stages.iter().map(move |stage| (*stage, name)));
+    let mut pairs = used
+        .clone()
+        .flat_map(|name| stages.iter().map(move |stage| (*stage, name)));
     if stages.is_empty() {
-        let message =
-            "the expression mentions none of req_…, resp_… and JWT, so KrakenD never evaluates it";
+        let message = "the expression mentions none of req_…, resp_… and JWT, so KrakenD never evaluates it; to check each request, append && req_method != ''";
         return diagnostics.unprotected(pointer, message);
     }
     if let Some((stage, name)) = pairs.find(|it| is_missing_in(it.0, it.1)) {
+        let is_accidental = !used.clone().any(|own| own.starts_with(stage));
+        let advice = if is_accidental {
+            format!(
+                "KrakenD only searches the text, so split that word, as in ['…{}' + '{}…']",
+                &stage[..1],
+                &stage[1..]
+            )
+        } else if stages == [REQUEST_STAGE, TOKEN_STAGE] {
+            "to compare a claim with the request, pass it on in a header with \"propagate_claims\", and read that header".to_owned()
+        } else {
+            "write separate expressions for the token, the request and the response".to_owned()
+        };
         let message = format!(
-            "the expression contains {stage:?}, so it is also evaluated where {name} does not exist, and rejects valid requests; write separate expressions for the token, the request and the response"
+            "the expression contains {stage:?}, so it is also evaluated where {name} does not exist, and rejects valid requests; {advice}"
         );
         diagnostics.suspicious(&pointer, message);
+        // Only these operators can ignore an operand that fails.
+        let can_recover = [LOGICAL_AND, LOGICAL_OR, CONDITIONAL]
+            .iter()
+            .any(|operator| references.has_function(operator));
+        if is_accidental || !can_recover {
+            diagnostics.mark_last_as_failing();
+        }
     }
     report_types(program, pointer, diagnostics);
 }
@@ -115,7 +136,7 @@ fn report_types(program: &IdedExpr, pointer: String, diagnostics: &mut Diagnosti
     let message = match check_types(program) {
         Ok(None) => return,
         Ok(Some(IntegerUse::Response)) => {
-            "KrakenD has a response's numbers as strings, so this rule decides differently there; write int(resp_data.count) or double(…), or string(…) for a text"
+            "KrakenD has a response's numbers as strings, so this rule decides differently there; convert the member first, with int(…) or double(…), or with string(…) for a text"
         }
         Ok(Some(IntegerUse::Token)) => {
             "KrakenD has a token's numbers as doubles, so this rule decides differently there; convert such a claim first, as in int(JWT.level), and compare a text claim without string()"
@@ -210,5 +231,20 @@ mod tests {
         }
         assert_eq!(messages(json!([{}])).len(), 1);
         assert_eq!(messages(json!({"check_expr": "true"})).len(), 1);
+    }
+
+    #[test]
+    fn a_rule_that_cannot_pass_in_one_of_its_stages_fails_every_request() {
+        for (source, expected) in [
+            ("!has(resp_data.frequency) || resp_completed", true),
+            ("JWT.sub == req_params.Id", true),
+            ("req_method == 'GET' || resp_completed", false),
+            ("!(('f' + 'r' + 'equency') in resp_data)", false),
+        ] {
+            let mut diagnostics = Diagnostics::default();
+            check(&json!([{"check_expr": source}]), &mut diagnostics);
+            let fails = diagnostics.entries.iter().any(|entry| entry.fails_requests);
+            assert_eq!(fails, expected, "{source}");
+        }
     }
 }
