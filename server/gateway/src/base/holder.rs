@@ -32,6 +32,15 @@ impl Holder {
         CURRENT_HOLDER.scope(self, request)
     }
 
+    /// Lets `work` charge the current holder from another thread.
+    pub fn bind<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
+        let holder = Self::current();
+        move || match holder {
+            Some(holder) => CURRENT_HOLDER.sync_scope(holder, work),
+            None => work(),
+        }
+    }
+
     pub fn levels(&self) -> [&Holdings; 3] {
         [&self.endpoint, &self.service, &self.node]
     }

@@ -15,6 +15,8 @@ pub(super) struct BackendCallRecorder<'t> {
     started: Instant,
     /// `None` if the backend was skipped.
     outcome: Option<BackendCallOutcome>,
+    /// Whether the gateway made no call. The trace still needs that as the cause.
+    is_withheld: bool,
     failed_call: Option<Box<BackendCall>>,
     /// The backend's status, if its response is passed through.
     status: Option<u16>,
@@ -30,6 +32,7 @@ impl<'t> BackendCallRecorder<'t> {
             trace,
             started: Instant::now(),
             outcome: Some(BackendCallOutcome::Abandoned),
+            is_withheld: false,
             failed_call: None,
             status: None,
         }
@@ -47,12 +50,15 @@ impl<'t> BackendCallRecorder<'t> {
         self.outcome = match result {
             // `return_error_details` turns a failure into an incomplete response.
             Ok(response) if !response.is_complete => Some(BackendCallOutcome::Error),
+            Ok(response) if response.status.is_server_error() => Some(BackendCallOutcome::Error),
             Ok(_) => Some(BackendCallOutcome::Success),
             Err(BackendCallError::Timeout) => Some(BackendCallOutcome::Timeout),
             Err(error) if error.limit_status().is_some() => Some(BackendCallOutcome::Abandoned),
             Err(BackendCallError::Rejected(rejection)) if rejection.is_skip => None,
             Err(_) => Some(BackendCallOutcome::Error),
         };
+        self.is_withheld =
+            matches!(result, Err(BackendCallError::Rejected(rejection)) if rejection.is_withheld);
         let Some(trace) = &self.trace else { return };
         if let Ok(response) = result
             && response.body.is_some()
@@ -92,7 +98,9 @@ impl Drop for BackendCallRecorder<'_> {
     fn drop(&mut self) {
         let Some(outcome) = self.outcome else { return };
         let duration = self.started.elapsed();
-        self.series.record(outcome, duration);
+        if !self.is_withheld {
+            self.series.record(outcome, duration);
+        }
         if let Some(trace) = &self.trace
             && (self.failed_call.is_some() || trace.is_slow_call(duration))
         {

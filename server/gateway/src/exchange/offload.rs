@@ -7,6 +7,7 @@ use bytes::Bytes;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+use crate::base::holder::Holder;
 use crate::base::interrupt::{self, InterruptTrigger};
 use crate::base::json::{JsonShape, LazyJson};
 use crate::base::memory_budget::{MemoryBudgetError, MemoryReservation, UNCOUNTED_BYTES};
@@ -36,6 +37,7 @@ impl Workers {
         let token = CancellationToken::new();
         let _cancel_on_drop = token.clone().drop_guard();
         let permit = self.0.clone().acquire_owned().await;
+        let work = Holder::bind(work);
         let task = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             interrupt::run(InterruptTrigger::Cancellation(token), work)
@@ -159,5 +161,18 @@ mod tests {
         let text = Bytes::from("[{}],".repeat(2_000_000));
         let result = Workers::default().with_json_tree(text, |_| ()).await;
         assert!(matches!(result, Err(MemoryBudgetError::TooLarge(_))));
+    }
+
+    #[tokio::test]
+    async fn a_worker_charges_its_buffers_to_the_endpoint_of_the_request() {
+        let holder = Arc::<Holder>::default();
+        let workers = Workers::default();
+        let reserving = workers.run(|| MemoryReservation::for_existing(UNCOUNTED_BYTES + 1));
+        let _reservation = holder.clone().scope(reserving).await;
+        let held = &holder.endpoint.buffered_bytes;
+        assert_eq!(
+            held.load(std::sync::atomic::Ordering::Relaxed),
+            UNCOUNTED_BYTES + 1
+        );
     }
 }

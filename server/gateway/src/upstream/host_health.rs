@@ -15,7 +15,7 @@ const MIN_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// A probe that gets no connection goes to another host. Any other may cost its request, and so is rarer.
 const MAX_CONNECT_PROBE_INTERVAL: Duration = Duration::from_secs(8);
 const MAX_PROBE_INTERVAL: Duration = Duration::from_secs(32);
-/// One call without a response may be a client that has left.
+/// One call without a response may be a costly request.
 const FAILURES_UNTIL_DOWN: u32 = 2;
 /// A host that is down is reported once this many of its turns have failed or gone to others,
 const TURNS_UNTIL_REPORTED: u32 = 3;
@@ -108,7 +108,7 @@ impl HostHealth {
             .is_some_and(|outage| outage.cause == HostFailure::Unreachable)
     }
 
-    fn is_down(&self) -> bool {
+    pub fn is_down(&self) -> bool {
         self.is_unreachable()
             || self
                 .outage

@@ -7,6 +7,7 @@ pub mod client;
 mod discovery;
 pub mod dns;
 pub mod failover;
+mod host_call;
 mod host_health;
 pub mod host_record;
 pub mod hosts;

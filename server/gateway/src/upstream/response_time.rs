@@ -27,11 +27,15 @@ impl PeakResponseTime {
             .store(decayed_us.max(time.as_micros() as u64).max(1), Relaxed);
     }
 
-    /// Whether `waited` is far longer than recent responses took. Always false for a backend that has never responded, such as a
-    /// long poll.
-    pub fn is_overdue(&self, waited: Duration) -> bool {
+    /// The wait that is far longer than recent responses took. `None` for a backend that has never responded, such as a long
+    /// poll.
+    pub fn overdue_time(&self) -> Option<Duration> {
         let peak = Duration::from_micros(self.peak_us.load(Relaxed));
-        !peak.is_zero() && waited >= MIN_OVERDUE_TIME.max(peak * OVERDUE_FACTOR)
+        (!peak.is_zero()).then(|| MIN_OVERDUE_TIME.max(peak * OVERDUE_FACTOR))
+    }
+
+    pub fn is_overdue(&self, waited: Duration) -> bool {
+        self.overdue_time().is_some_and(|time| waited >= time)
     }
 }
 

@@ -102,7 +102,7 @@ impl<'p> RetryState<'p> {
         if !self.is_untried(target) || !target.has_room() {
             return false;
         }
-        let load = target.record.load(now);
+        let load = target.load(now);
         !load.keeps_failing && load.delay < self.attempt_timeout().unwrap_or(Duration::MAX)
     }
 
@@ -146,10 +146,12 @@ impl<'p> RetryState<'p> {
             _ => self.deadline,
         };
         let is_adaptive = self.upstream.balancer.strategy == BalancingStrategy::Adaptive;
+        let overdue_time = self.upstream.response_time.overdue_time();
         Attempt {
             progress,
             assignment: HostAssignment {
                 target: target.clone(),
+                overdue_at: overdue_time.map_or(deadline, |time| deadline.min(now + time)),
                 queue_deadline: now + (deadline - now) / 2,
                 connect_deadline: (if_unsent && is_adaptive)
                     .then(|| now + (self.deadline - now) / 2),
@@ -184,15 +186,17 @@ impl<'p> RetryState<'p> {
 
     /// Ends the request after an attempt in which the host did not fail.
     pub fn finish(mut self, target: &Target) {
-        let attempt = self.in_flight.take();
+        let stage = self.in_flight.take().map(|attempt| attempt.stage());
+        let has_responded = matches!(stage, Some(AttemptStage::Responded(_)));
+        if has_responded {
+            let response_time = &self.upstream.response_time;
+            response_time.record(self.attempt_began.elapsed());
+        }
         let Some(pool) = &self.upstream.pool else {
             return;
         };
-        if let Some(AttemptStage::Responded(_)) = attempt.map(|attempt| attempt.stage()) {
+        if has_responded {
             pool.record_success(target, self.attempt_began);
-            self.upstream
-                .response_time
-                .record(self.attempt_began.elapsed());
         }
         for (suspect, failure) in &self.suspects {
             pool.record_failure(suspect, *failure, self.targets);

@@ -5,9 +5,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
 use super::call_limit::{CallLimit, CallLimiter};
 use super::client::HttpClient;
 use super::dns;
+use super::host_health::{HostHealth, HostLoad, HostOutage};
 use super::host_record::{HostKey, HostRecord, HostRecords};
 use super::hosts::BackendHost;
 
@@ -23,10 +27,36 @@ pub struct Target {
     /// The target's share of the turns, relative to the others of its list.
     pub weight: f64,
     pub record: Arc<HostRecord>,
+    /// Only this backend's calls, because a host can hang on one route while it serves others.
+    pub(super) route_health: Mutex<HostHealth>,
     pub limiter: Option<CallLimiter>,
 }
 
 impl Target {
+    pub(super) fn load(&self, now: Instant) -> HostLoad {
+        let mut load = self.record.health.lock().load(now);
+        if self.route_health.lock().is_down() {
+            load.is_down = true;
+            load.has_failed = true;
+        }
+        load
+    }
+
+    pub(super) fn reported_outage(&self, now: Instant) -> Option<HostOutage> {
+        let of_address = self.record.health.lock().reported_outage(now);
+        of_address.or_else(|| self.route_health.lock().reported_outage(now))
+    }
+
+    /// See [`HostHealth::take_probe`]. All routes share the probes of an address that is down.
+    pub(super) fn take_probe(&self, now: Instant) -> bool {
+        let mut address = self.record.health.lock();
+        let mut route = self.route_health.lock();
+        if route.is_down() && !address.is_down() {
+            return route.take_probe(now);
+        }
+        address.take_probe(now)
+    }
+
     pub fn has_room(&self) -> bool {
         self.limiter
             .as_ref()
@@ -125,6 +155,7 @@ impl TargetFactory {
                 weight,
                 limiter: self.limit.map(|limit| record.limiter(limit)),
                 record,
+                route_health: Mutex::default(),
             })
         };
         let all = addresses.rotation.iter().chain(&*addresses.standby);

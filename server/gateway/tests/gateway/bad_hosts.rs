@@ -47,7 +47,10 @@ async fn a_host_that_refuses_connections_fails_no_request_but_shows_in_the_stati
         .iter()
         .find(|backend| backend.host == label)
         .unwrap();
-    assert!(counted.errors >= 10, "each missed turn counts: {counted:?}");
+    assert!(
+        (1..10).contains(&counted.calls) && counted.errors == counted.calls,
+        "a missed turn is no call: {counted:?}"
+    );
 
     gateway.apply_document(&document(&hosts, &json!({})));
     assert_eq!(gateway.engine.ejected_hosts()[0].host, label);
@@ -94,6 +97,69 @@ async fn an_http_breaker_counts_the_statuses_that_are_not_listed() {
         assert_eq!(gateway.get("/a").await.status, received);
     }
     assert_eq!(backend.request_count(), 5);
+    let counted = &gateway.statistics.snapshot().backends[0];
+    assert_eq!(
+        (counted.calls, counted.errors),
+        (5, 2),
+        "as the backend saw it"
+    );
+}
+
+#[tokio::test]
+async fn clients_that_give_up_early_take_no_turn_from_a_host() {
+    let hosts = [MockBackend::start().await, MockBackend::start().await];
+    let gateway = TestGateway::unconfigured();
+    let endpoint = json!({"endpoint": "/{path}", "backend": [{"url_pattern": "/{path}"}]});
+    let urls = hosts
+        .each_ref()
+        .map(|host| format!("http://{}", host.address));
+    let document = json!({"version": 3, "timeout": "1h", "host": urls, "endpoints": [endpoint]});
+    gateway.apply_document(&document.to_string());
+    let counts = || hosts.each_ref().map(MockBackend::request_count);
+    for sent in 1..=8 {
+        let client = gateway.write("GET /held HTTP/1.1\r\nHost: x\r\n\r\n").await;
+        wait_until("the call arrives", || {
+            counts().iter().sum::<usize>() == sent
+        })
+        .await;
+        drop(client);
+        let has_ended = || {
+            let backends = gateway.statistics.snapshot().backends;
+            backends.iter().map(|backend| backend.calls).sum::<u64>() == sent as u64
+        };
+        wait_until("the call has ended", has_ended).await;
+    }
+    assert_eq!(counts(), [4, 4]);
+    assert_eq!(gateway.get("/user").await.status, 200);
+    assert_eq!(gateway.engine.ejected_hosts(), []);
+}
+
+#[tokio::test]
+async fn a_host_that_hangs_on_one_route_is_avoided_only_there() {
+    let good = MockBackend::start().await;
+    good.stub("/held", 200, "application/json", "{}");
+    let sick = MockBackend::start().await;
+    let gateway = TestGateway::unconfigured();
+    let endpoints = json!([
+        {"endpoint": "/held", "timeout": "300ms", "backend": [{"url_pattern": "/held"}]},
+        {"endpoint": "/user", "backend": [{"url_pattern": "/user"}]},
+    ]);
+    let urls = [&good, &sick].map(|host| format!("http://{}", host.address));
+    let document = json!({"version": 3, "timeout": "1h", "host": urls, "endpoints": endpoints});
+    gateway.apply_document(&document.to_string());
+    let calls_of_sick = |path: &str| {
+        let requests = sick.requests.lock();
+        requests
+            .iter()
+            .filter(|request| request.uri == path)
+            .count()
+    };
+    for _ in 0..20 {
+        gateway.get("/held").await;
+        assert_eq!(gateway.get("/user").await.status, 200);
+    }
+    assert!(calls_of_sick("/held") < 7, "{}", calls_of_sick("/held"));
+    assert!(calls_of_sick("/user") > 7, "{}", calls_of_sick("/user"));
 }
 
 #[tokio::test]

@@ -40,7 +40,7 @@ pub(super) fn check(
             if called_before.contains(host) && !listed.any(|added| added == host) {
                 continue;
             }
-            if let Some(certainty) = certainty(input, calls) {
+            if let Some(certainty) = certainty(input, host, calls) {
                 findings.add(reason(input, backend, host, calls), certainty);
             }
         }
@@ -70,12 +70,13 @@ pub(super) fn has_working_former_host(input: &JudgeInput<'_>, backend: &JudgeTar
 }
 
 /// The finding waits for the window's end, because the host may be starting. Failures that many clients see have their own test.
-fn certainty(input: &JudgeInput<'_>, calls: RequestRatio) -> Option<FindingCertainty> {
+fn certainty(input: &JudgeInput<'_>, host: &str, calls: RequestRatio) -> Option<FindingCertainty> {
     if calls.total == 0 || calls.fraction() < BROKEN_SHARE {
         return None;
     }
     let has_window_ended = input.until_ms - input.since_ms >= input.rollout.rules.verify_ms;
-    let required_calls = if input.may_extend() {
+    // A host that the gateways avoid gets only probes, so waiting adds little.
+    let required_calls = if input.may_extend() && !is_avoided(input, host) {
         MIN_BASELINE
     } else {
         MIN_FINAL_CALLS
@@ -84,6 +85,12 @@ fn certainty(input: &JudgeInput<'_>, calls: RequestRatio) -> Option<FindingCerta
         return Some(FindingCertainty::Confirmed);
     }
     Some(FindingCertainty::Suspected)
+}
+
+fn is_avoided(input: &JudgeInput<'_>, host: &str) -> bool {
+    let nodes = input.state.nodes_of(&input.rollout.fleet);
+    let mut ejected = nodes.flat_map(|node| input.state.ejected_hosts(node));
+    ejected.any(|ejected| ejected.host == host)
 }
 
 fn reason(

@@ -149,14 +149,6 @@ impl EndpointSeries {
 }
 
 impl BackendSeries {
-    /// Counts a turn that a failing host has missed as a failed call, so that avoiding the host does not hide it.
-    pub fn record_missed_turn(&self) {
-        self.add(|row| {
-            row.calls += 1;
-            row.errors += 1;
-        });
-    }
-
     pub fn record(&self, outcome: BackendCallOutcome, latency: Duration) {
         self.add(|row| {
             row.calls += 1;

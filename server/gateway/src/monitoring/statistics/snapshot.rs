@@ -60,7 +60,7 @@ pub struct BackendStatistics {
     pub url_pattern: String,
     /// The total number of calls, including failed ones.
     pub calls: u64,
-    /// Calls without a usable response, including timeouts.
+    /// Calls without a usable response or with a 5xx, including timeouts.
     pub errors: u64,
     /// The number of calls that timed out.
     pub timeouts: u64,

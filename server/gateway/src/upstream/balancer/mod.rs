@@ -118,22 +118,18 @@ impl Balancer {
         }
         let in_turn = targets.turn(self.advance_cursor())?;
         let is_adaptive = self.strategy == BalancingStrategy::Adaptive;
-        let load = in_turn.record.load(now);
+        let load = in_turn.load(now);
         let is_ejected = (exclusions.is_ejected)(in_turn);
         let mut chosen = in_turn;
         if is_ejected || (is_adaptive && load.is_down) {
-            if !is_ejected && in_turn.record.take_probe(now) {
+            if !is_ejected && in_turn.take_probe(now) {
                 return Some(in_turn);
             }
             chosen = self.substitute(targets, exclusions, now)?;
         } else if load.is_prompt() && in_turn.has_room() {
             return Some(in_turn);
         }
-        chosen = self.unless_busier(chosen, targets, exclusions, now);
-        if (is_ejected || load.is_down) && !Arc::ptr_eq(chosen, in_turn) {
-            in_turn.host.series.record_missed_turn();
-        }
-        Some(chosen)
+        Some(self.unless_busier(chosen, targets, exclusions, now))
     }
 
     /// The best of the allowed targets. Equally good ones take turns.
@@ -146,7 +142,7 @@ impl Balancer {
         let is_adaptive = self.strategy == BalancingStrategy::Adaptive;
         // The flaws of a target, the worst first. The arrays compare in that order.
         let rank = |target: &Target| {
-            let load = target.record.load(now);
+            let load = target.load(now);
             [
                 (exclusions.is_ejected)(target),
                 is_adaptive && load.is_down,
@@ -178,13 +174,13 @@ impl Balancer {
         if self.strategy == BalancingStrategy::RoundRobin {
             return candidate;
         }
-        let load = candidate.record.load(now);
+        let load = candidate.load(now);
         let is_full = !candidate.has_room();
         let is_better = |other: &Arc<Target>| {
             if Arc::ptr_eq(other, candidate) || !other.has_room() {
                 return false;
             }
-            let other_load = other.record.load(now);
+            let other_load = other.load(now);
             let relative_weight = candidate.weight / other.weight;
             let is_less_busy = if is_full {
                 !other_load.has_failed
@@ -199,7 +195,7 @@ impl Balancer {
             let Some(other) = targets.turn(cursor).filter(|other| is_better(other)) else {
                 continue;
             };
-            if !is_full && candidate.record.take_probe(now) {
+            if !is_full && candidate.take_probe(now) {
                 return candidate;
             }
             self.spare_cursor.store(cursor + 1, Relaxed);
@@ -218,7 +214,7 @@ impl Balancer {
         let mut avoided = Vec::new();
         if self.strategy == BalancingStrategy::Adaptive {
             let outages = targets.all().iter().filter_map(|target| {
-                let outage = target.record.reported_outage(Instant::now())?;
+                let outage = target.reported_outage(Instant::now())?;
                 Some(EjectedHost {
                     host: host_label(&target.key),
                     reason: outage.cause.to_string(),

@@ -195,7 +195,7 @@ fn a_dead_host_is_reported_only_while_it_has_turns() {
     let targets = simulation
         .balancer
         .targets(&simulation.balancer.hosts.known());
-    let record = &targets.all()[0].record;
+    let record = &targets.all()[0];
     assert!(record.reported_outage(simulation.now).is_some());
     assert!(
         record

@@ -20,11 +20,14 @@ use super::{
 };
 use crate::monitoring::samples::FailureKind;
 use crate::protocol::header_values::is_event_stream;
+use crate::upstream::host_call::HostCall;
 use crate::upstream::targets::Target;
 
 #[derive(Clone, Debug)]
 pub struct HostAssignment {
     pub target: Arc<Target>,
+    /// A call that ends without a response from this time on counts against the host. Earlier, its client was impatient.
+    pub overdue_at: Instant,
     /// A call leaves the host's queue at this time, while the host still has time to respond.
     pub queue_deadline: Instant,
     /// A TCP handshake is given up at this time, so that another host can take the request.
@@ -66,7 +69,7 @@ impl HttpClient {
         };
         let is_streamed = matches!(body, ClientBody::Stream(_) | ClientBody::Retryable(_));
         let waits_for_client = is_streamed.then(Arc::<AtomicBool>::default);
-        let mut call = assignment.target.record.begin_call();
+        let mut call = HostCall::begin(&assignment.target, assignment.overdue_at);
         let mut sending = pin!(self.send(hop, body, waits_for_client.as_ref()));
         let result = poll_fn(|cx| {
             // A call that only a breaker still waits for must not keep clients out.
@@ -116,6 +119,7 @@ fn at_limit() -> BackendCallError {
     let message = "the backend has as many calls as its max_calls allows; retry later";
     let mut rejection = RejectionError::new(StatusCode::SERVICE_UNAVAILABLE, message);
     rejection.failure = FailureKind::ConcurrencyLimit;
+    rejection.is_withheld = true;
     rejection
         .headers
         .insert(RETRY_AFTER, HeaderValue::from_static("1"));

@@ -161,6 +161,8 @@ pub struct RejectionError {
     pub headers: HeaderMap,
     /// A condition in the configuration has skipped the backend, so there is no call to count.
     pub is_skip: bool,
+    /// A breaker or a limit has stopped the call. It is a cause of the failure, but no call of the backend.
+    pub is_withheld: bool,
     /// The request has reached one of the gateway's own limits. See [`BackendCallError::is_gateway_limit`].
     pub is_gateway_limit: bool,
     /// How the rejection of a backend call is counted.
@@ -180,6 +182,7 @@ impl RejectionError {
             content_type: None,
             headers: HeaderMap::new(),
             is_skip: false,
+            is_withheld: false,
         }
     }
 }

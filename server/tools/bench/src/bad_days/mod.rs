@@ -5,6 +5,7 @@
 mod load;
 mod replica;
 mod servers;
+mod slow_clients;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -17,7 +18,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use load::{Offer, Outcome};
-use replica::{Behaviour, Replica};
+use replica::{BUSY_PATH, Behaviour, Replica};
 use servers::{BAD_PATH, Backends, GOOD_PATH, Server};
 
 /// The time for a server to start, and to open its first connections.
@@ -62,9 +63,12 @@ enum Situation {
     BackendHangs,
     BadReplica(Behaviour),
     Overload,
+    RouteHangs,
+    StalledUpload,
+    SlowReaders,
 }
 
-const SITUATIONS: [(&str, Situation); 6] = [
+const SITUATIONS: [(&str, Situation); 9] = [
     ("backend-hangs", Situation::BackendHangs),
     ("replica-hangs", Situation::BadReplica(Behaviour::Hangs)),
     (
@@ -74,6 +78,9 @@ const SITUATIONS: [(&str, Situation); 6] = [
     ("replica-flaps", Situation::BadReplica(Behaviour::Flaps)),
     ("replica-slow", Situation::BadReplica(Behaviour::Slow)),
     ("overload", Situation::Overload),
+    ("route-hangs", Situation::RouteHangs),
+    ("stalled-upload", Situation::StalledUpload),
+    ("slow-readers", Situation::SlowReaders),
 ];
 
 #[derive(Serialize)]
@@ -148,20 +155,37 @@ async fn measure(
         Situation::BackendHangs => vec![Behaviour::Hangs],
         Situation::BadReplica(bad) => vec![Behaviour::Healthy, bad, Behaviour::Healthy],
         Situation::Overload => vec![Behaviour::Queues(WORK_PER_REQUEST); 3],
+        Situation::RouteHangs => {
+            vec![
+                Behaviour::Healthy,
+                Behaviour::HangsOnRoute,
+                Behaviour::Healthy,
+            ]
+        }
+        Situation::StalledUpload => vec![Behaviour::FailsBriefly],
+        Situation::SlowReaders => vec![Behaviour::Large],
     };
     let replicas = behaviours
         .into_iter()
         .map(|behaviour| Replica::start(behaviour, fault_start));
     let replicas = replicas.collect::<Result<Vec<_>>>()?;
-    let good = Replica::start(Behaviour::Healthy, fault_start)?;
+    let has_slow_readers = matches!(situation, Situation::SlowReaders);
+    let good = match situation {
+        Situation::SlowReaders => Replica::start(Behaviour::Large, fault_start)?,
+        _ => Replica::start(Behaviour::Healthy, fault_start)?,
+    };
     let backends = Backends {
         bad: replicas.iter().map(|replica| replica.address).collect(),
         good: good.address,
         timeout: match situation {
-            Situation::BackendHangs => 3 * BAD_TIME,
+            Situation::BackendHangs | Situation::StalledUpload | Situation::SlowReaders => {
+                3 * BAD_TIME
+            }
             _ => TIMEOUT,
         },
         max_calls: matches!(situation, Situation::Overload).then_some(2),
+        has_breaker: matches!(situation, Situation::StalledUpload),
+        max_buffer_bytes: has_slow_readers.then_some(32 << 20),
     };
     let mut running = server.start(arguments, &backends).await?;
     let figures = offer_load(situation, running.address, fault_start).await;
@@ -214,6 +238,27 @@ async fn offer_load(
                 ),
                 figure("slow, %", percent(&outcomes, is_slow)),
             ]
+        }
+        Situation::RouteHangs => {
+            let busy = Offer {
+                path: BUSY_PATH,
+                has_posts: false,
+                ..steady(100, BAD_TIME)
+            };
+            let hanging = steady(10, BAD_TIME);
+            let (outcomes, _) = tokio::join!(hanging.run(address, start), busy.run(address, start));
+            let failed = percent(&outcomes, |outcome| !outcome.is_served);
+            vec![figure("failed, %", failed)]
+        }
+        Situation::StalledUpload => {
+            let outcomes = slow_clients::beside_stalled_upload(address, start).await?;
+            let served = percent(&outcomes, |outcome| outcome.is_served);
+            vec![figure("served after the recovery, %", served)]
+        }
+        Situation::SlowReaders => {
+            let outcomes = slow_clients::beside_slow_readers(address, start).await?;
+            let served = percent(&outcomes, |outcome| outcome.is_served);
+            vec![figure("other clients served, %", served)]
         }
         Situation::BackendHangs => {
             let hanging = Offer {

@@ -21,6 +21,9 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::gateway::free_address;
 
 pub const HEALTH_PATH: &str = "/health";
+pub const BUSY_PATH: &str = "/busy";
+pub const ERROR_TIME: Duration = Duration::from_secs(1);
+const LARGE_BYTES: usize = 500_000;
 const SLOW_RESPONSE: Duration = Duration::from_millis(800);
 /// A flapping replica is down for this long, and then up for as long.
 const FLAP_TIME: Duration = Duration::from_secs(2);
@@ -39,6 +42,12 @@ pub enum Behaviour {
     Slow,
     /// One worker with a queue, which also does the work of clients that have left.
     Queues(Duration),
+    /// Hangs on every path but [`BUSY_PATH`].
+    HangsOnRoute,
+    /// Responds with 500 for [`ERROR_TIME`].
+    FailsBriefly,
+    /// Responds with half a megabyte.
+    Large,
 }
 
 pub struct Replica {
@@ -124,11 +133,23 @@ async fn respond(
     request: Request<Incoming>,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     let is_check = request.uri().path() == HEALTH_PATH;
+    let is_busy_route = request.uri().path() == BUSY_PATH;
     let _ = request.into_body().collect().await;
     let now = Instant::now();
     match state.behaviour {
         _ if now < state.fault_start => {}
         Behaviour::Hangs | Behaviour::DropsPackets => std::future::pending().await,
+        Behaviour::HangsOnRoute if !is_check && !is_busy_route => std::future::pending().await,
+        Behaviour::FailsBriefly if !is_check && now < state.fault_start + ERROR_TIME => {
+            let mut response = Response::default();
+            *response.status_mut() = hyper::StatusCode::INTERNAL_SERVER_ERROR;
+            return Ok(response);
+        }
+        Behaviour::Large if !is_check => {
+            let items = vec!["x".repeat(997); LARGE_BYTES / 1_000];
+            let body = serde_json::json!({"ok": items}).to_string();
+            return Ok(Response::new(body.into()));
+        }
         Behaviour::Slow if !is_check => sleep(SLOW_RESPONSE).await,
         Behaviour::Queues(work) if !is_check => {
             let done = {

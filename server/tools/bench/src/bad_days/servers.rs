@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::BadDaysArguments;
-use super::replica::HEALTH_PATH;
+use super::replica::{BUSY_PATH, HEALTH_PATH};
 use crate::gateway::{free_address, process_spec, wait_for_response};
 use crate::process::MemberProcesses;
 
@@ -36,6 +36,9 @@ pub struct Backends {
     pub timeout: Duration,
     /// The limit on the calls to each replica, for the servers that have one.
     pub max_calls: Option<usize>,
+    pub has_breaker: bool,
+    /// The limit on buffers, for the servers that have one.
+    pub max_buffer_bytes: Option<usize>,
 }
 
 pub struct RunningServer {
@@ -83,6 +86,9 @@ impl Server {
                 format!("--krakend-bin={}", krakend.display()),
             ]);
         }
+        if let (Self::Ours | Self::Other, Some(bytes)) = (self, backends.max_buffer_bytes) {
+            flags.push(format!("--max-buffer-bytes={bytes}"));
+        }
         let program = self.program(arguments).context("the server's program")?;
         let mut spec = process_spec(
             &format!("{self:?}"),
@@ -110,6 +116,11 @@ impl Server {
         if let (Self::Ours, Some(max_calls)) = (self, backends.max_calls) {
             bad["extra_config"] = json!({"krakend-node/concurrency": {"max_calls": max_calls}});
         }
+        if backends.has_breaker {
+            let breaker = json!({"max_errors": 1, "interval": 60, "timeout": 1});
+            bad["extra_config"] = json!({"qos/circuit-breaker": breaker});
+        }
+        let busy = json!({"url_pattern": BUSY_PATH, "host": bad["host"]});
         let document = json!({
             "version": 4,
             "listen_ip": address.ip(),
@@ -119,6 +130,7 @@ impl Server {
             "endpoints": [
                 {"endpoint": BAD_PATH, "backend": [bad]},
                 {"endpoint": BAD_PATH, "method": "POST", "backend": [bad]},
+                {"endpoint": BUSY_PATH, "backend": [busy]},
                 {"endpoint": GOOD_PATH, "backend": [{"url_pattern": "/", "host": [url(&backends.good)]}]},
             ],
         });

@@ -13,6 +13,7 @@ use super::errors::rejection;
 use super::idle_vms::IdleVms;
 use super::options::LuaScriptOptions;
 use super::vm::{LuaVm, ScriptLayerKind};
+use crate::base::holder::Holder;
 use crate::upstream::client::{BackendCallError, RejectionError};
 
 pub struct LuaScript {
@@ -63,7 +64,7 @@ impl LuaScript {
         let permit = timeout_at(deadline, self.slots.clone().acquire_owned());
         let permit = permit.await.map_err(|_| BackendCallError::Timeout)?;
         let script = self.clone();
-        let task = tokio::task::spawn_blocking(move || {
+        let task = tokio::task::spawn_blocking(Holder::bind(move || {
             let _slot = permit.map(ScriptSlotGuard::new);
             let mut vm = match vm {
                 Some(vm) => vm,
@@ -74,7 +75,7 @@ impl LuaScript {
                 context.finish()?;
             }
             Ok((vm, context))
-        });
+        }));
         match timeout_at(deadline, task).await {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(aborted_error()),

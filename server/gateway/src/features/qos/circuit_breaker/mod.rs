@@ -203,6 +203,7 @@ impl CircuitBreakerLayer {
         let generation = admitted.map_err(|reason| {
             let mut rejection = RejectionError::new(StatusCode::INTERNAL_SERVER_ERROR, reason);
             rejection.failure = FailureKind::BreakerOpen;
+            rejection.is_withheld = true;
             BackendCallError::Rejected(Box::new(rejection))
         })?;
         let mut guard = BreakerCallGuard {
@@ -326,6 +327,20 @@ mod tests {
         breaker.end(late, Success, &options, then);
         assert_eq!(breaker.begin(&options, then), Err("too many requests"));
         breaker.end(trial, Success, &options, then);
+        assert_eq!(breaker.state, CircuitState::Closed);
+    }
+
+    #[test]
+    fn a_probe_that_stalls_is_followed_by_another_after_the_timeout() {
+        let (options, mut breaker, start) = breaker(json!({"max_errors": 0, "timeout": 1}));
+        let first = breaker.begin(&options, start).expect("it is closed");
+        breaker.end(first, Failure, &options, start);
+        let second = |count| start + Duration::from_secs(count);
+        breaker
+            .begin(&options, second(2))
+            .expect("the probe that stalls");
+        let next = breaker.begin(&options, second(4)).expect("another probe");
+        breaker.end(next, Success, &options, second(4));
         assert_eq!(breaker.state, CircuitState::Closed);
     }
 

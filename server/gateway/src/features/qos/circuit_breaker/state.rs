@@ -40,8 +40,8 @@ pub struct CircuitBreaker {
     generation: u64,
     since: Instant,
     failures: u64,
-    /// Whether the single probe request of the half-open state is in flight.
-    is_probing: bool,
+    /// When the latest probe request of the half-open state began, while it is in flight.
+    probing_since: Option<Instant>,
 }
 
 impl CircuitBreaker {
@@ -51,7 +51,7 @@ impl CircuitBreaker {
             generation: 0,
             since: now,
             failures: 0,
-            is_probing: false,
+            probing_since: None,
         }
     }
 
@@ -65,8 +65,14 @@ impl CircuitBreaker {
         match self.state {
             CircuitState::Closed => {}
             CircuitState::Open => return Err("circuit breaker is open"),
-            CircuitState::HalfOpen if self.is_probing => return Err("too many requests"),
-            CircuitState::HalfOpen => self.is_probing = true,
+            CircuitState::HalfOpen => {
+                // A probe may be an upload that stalls, so it blocks the next one only for a timeout.
+                let is_recent = |since| now.saturating_duration_since(since) <= options.timeout;
+                if self.probing_since.is_some_and(is_recent) {
+                    return Err("too many requests");
+                }
+                self.probing_since = Some(now);
+            }
         }
         Ok(self.generation)
     }
@@ -83,7 +89,7 @@ impl CircuitBreaker {
             return;
         }
         match (self.state, end) {
-            (_, CallOutcome::Abandoned) => self.is_probing = false,
+            (_, CallOutcome::Abandoned) => self.probing_since = None,
             (CircuitState::HalfOpen, CallOutcome::Success) => {
                 self.transition(CircuitState::Closed, now)
             }

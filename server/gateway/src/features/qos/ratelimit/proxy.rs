@@ -82,8 +82,9 @@ impl Proxy for BackendRateLimiter {
         if is_allowed {
             self.next.call(request)
         } else {
-            let rejection =
+            let mut rejection =
                 RejectionError::new(StatusCode::INTERNAL_SERVER_ERROR, RATE_LIMIT_MESSAGE);
+            rejection.is_withheld = true;
             ready(Err(BackendCallError::Rejected(Box::new(rejection)))).boxed()
         }
     }
