@@ -102,6 +102,10 @@ pub struct RequestSearchResult {
     /// Whether older requests match too. Narrow the search, or set `to`.
     pub has_more: bool,
     pub skipped_nodes: Vec<SkippedNode>,
+    /// Set if the result is incomplete before this time: nodes and the leader hold a day in memory, and a restart can lose it.
+    #[serde(default)]
+    #[cfg_attr(feature = "openapi", schema(format = DateTime))]
+    pub complete_from: Option<String>,
 }
 
 /// The calls of one endpoint to one backend that failed in the same way.
@@ -142,4 +146,8 @@ pub struct BackendFailureReport {
     #[serde(default)]
     pub rejections: Vec<RejectedRequests>,
     pub skipped_nodes: Vec<SkippedNode>,
+    /// Set if the result is incomplete before this time: nodes and the leader hold a day in memory, and a restart can lose it.
+    #[serde(default)]
+    #[cfg_attr(feature = "openapi", schema(format = DateTime))]
+    pub complete_from: Option<String>,
 }

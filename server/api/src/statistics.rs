@@ -279,8 +279,8 @@ pub struct Statistics {
 pub struct StatisticsDetail {
     /// Length of the steps of `endpoint_series`: `step_ms`, or a multiple of it where the range has more than 120 steps.
     pub series_step_ms: u64,
-    /// Where `node` is given: its endpoints and backends are known from here on, its totals for the whole range. With a `step` below
-    /// 60 s: a node's, an endpoint's or a backend's figures are complete from here on.
+    /// Where `node` is given: its endpoints and backends are known from here on, and so are totals that are filtered by them. Its
+    /// own totals are known for the whole range.
     #[cfg_attr(feature = "openapi", schema(format = DateTime))]
     pub endpoints_from: Option<String>,
     /// A node or a window had more series than are kept: the rest is summed in the row `(other)`.
@@ -291,4 +291,7 @@ pub struct StatisticsDetail {
     /// The same of backends.
     #[serde(default)]
     pub backends: u64,
+    /// Whether the backends are only those of `endpoint`. Without a version's document they cannot be told from the others.
+    #[serde(default)]
+    pub backends_of_endpoint: bool,
 }

@@ -161,13 +161,15 @@ impl RequestsArgs {
 fn format_requests(list: &api::RequestSearchResult, fleet: &str) -> String {
     let mut lines: Vec<_> = list.requests.iter().rev().map(format_request).collect();
     if lines.is_empty() {
+        let since = format_since(list.complete_from.as_deref());
         lines.push(format!(
-            "No failed or slow request matches in fleet {fleet}"
+            "No failed or slow request{since} matches in fleet {fleet}"
         ));
     }
     if list.has_more {
         lines.push("Older requests match too: narrow the search, or raise --limit".into());
     }
+    lines.extend(list.complete_from.as_deref().map(format_missing));
     lines.extend(format_skipped(&list.skipped_nodes));
     lines.join("\n")
 }
@@ -242,12 +244,14 @@ fn format_failures(list: &api::BackendFailureReport, fleet: &str) -> String {
         ]);
     }
     let text = if list.failures.is_empty() {
-        format!("No failed call to a backend matches in fleet {fleet}")
+        let since = format_since(list.complete_from.as_deref());
+        format!("No failed call to a backend{since} matches in fleet {fleet}")
     } else {
         table.to_string()
     };
     std::iter::once(text)
         .chain(format_rejections(&list.rejections))
+        .chain(list.complete_from.as_deref().map(format_missing))
         .chain(format_skipped(&list.skipped_nodes))
         .collect::<Vec<_>>()
         .join("\n")
@@ -266,6 +270,16 @@ fn format_rejections(rejections: &[api::RejectedRequests]) -> Option<String> {
         ]);
     }
     (!rejections.is_empty()).then(|| format!("\nEnded in the gateway:\n{table}"))
+}
+
+fn format_since(complete_from: Option<&str>) -> String {
+    complete_from.map_or_else(String::new, |time| format!(" since {time}"))
+}
+
+fn format_missing(complete_from: &str) -> String {
+    format!(
+        "Samples from before {complete_from} are missing: they last a day, and a restart can lose them. `stats` counts all requests"
+    )
 }
 
 fn format_skipped(nodes: &[api::SkippedNode]) -> Option<String> {

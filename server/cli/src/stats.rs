@@ -1,26 +1,16 @@
 //! `stats`: queries statistics with the API's filters, once or repeatedly with `--watch`.
 
-mod endpoint_backends;
-
 use anyhow::ensure;
 use krakend_api as api;
-use krakend_log::print_stderr;
 
 use super::{
-    api_path::{fleet_path, with_query},
-    client::ApiClient,
-    configuration::number_or_serving,
-    default_fleet,
-    filter_validation::StatisticsFilter,
-    former_nodes,
-    output::OutputFormat,
-    tables,
-    time_range::TimeRangeArgs,
-    watch::WatchArgs,
+    api_path::with_query, client::ApiClient, default_fleet, filter_validation::StatisticsFilter,
+    former_nodes, output::OutputFormat, tables, time_range::TimeRangeArgs, watch::WatchArgs,
 };
 
 /// The API's limit on rows.
 const MAX_ROWS: usize = 2_000;
+const HOUR_MS: u64 = 3_600_000;
 
 #[derive(clap::Args)]
 pub struct StatsArgs {
@@ -69,7 +59,11 @@ impl StatsArgs {
         } else if self.fleet.is_none() {
             self.fleet = default_fleet::configured().map(str::to_owned);
         }
-        let render = || async { output.render(&self.fetch(client).await?, tables::statistics) };
+        let render = || async {
+            output.render(&self.fetch(client).await?, |statistics| {
+                self.format(statistics)
+            })
+        };
         self.watch.show(output, render).await
     }
 
@@ -117,10 +111,6 @@ impl StatsArgs {
             };
             filter.validate(client).await?;
         }
-        if let Some(endpoint) = &self.endpoint {
-            self.retain_own_backends(client, endpoint, &mut statistics)
-                .await;
-        }
         Ok(statistics)
     }
 
@@ -134,36 +124,27 @@ impl StatsArgs {
         }
     }
 
-    async fn retain_own_backends(
-        &self,
-        client: &ApiClient,
-        endpoint: &str,
-        statistics: &mut api::Statistics,
-    ) {
-        // A backend that the user has named is shown in any case.
-        if self.backend.is_none() && !statistics.backends.is_empty() {
-            match fetch_serving_version(client, &statistics.fleet).await {
-                Ok(version) => endpoint_backends::retain(
-                    &mut statistics.backends,
-                    &version.document,
-                    endpoint,
-                    self.method.as_deref(),
-                ),
-                Err(error) => print_stderr!(
-                    "warning: the backends of all endpoints are listed, because the serving version cannot be read: {error}"
-                ),
-            }
+    /// Says what the numbers cover, where that is not what the flags suggest.
+    fn format(&self, statistics: &api::Statistics) -> String {
+        let mut text = tables::statistics(statistics);
+        let detail = &statistics.detail;
+        if statistics.step_ms >= HOUR_MS {
+            text += &format!("\nPeriod: {} to {}", statistics.from, statistics.to);
         }
-        if let Some(limit) = self.limit {
-            statistics.endpoints.truncate(limit);
-            statistics.backends.truncate(limit);
+        if let Some(since) = &detail.endpoints_from
+            && *since != statistics.from
+        {
+            text += &format!("\nA node's endpoints and backends are known only since {since}");
         }
+        let is_narrowed = self.backend.is_some() || detail.backends_of_endpoint;
+        if self.endpoint.is_some() && !is_narrowed && !statistics.backends.is_empty() {
+            text += "\nThe backends are those of all endpoints: a version of this period is no longer stored";
+        }
+        text
     }
 
     fn path(&self, backend: Option<String>) -> String {
         let rows = match self.limit {
-            // Other endpoints' backends must not use up the limit. The API rejects an invalid one.
-            Some(1..=MAX_ROWS) if self.endpoint.is_some() => Some(MAX_ROWS),
             // The API sorts rows by name unless `top` is set, so `--order` needs a limit.
             None if self.order.is_some() => Some(MAX_ROWS),
             limit => limit,
@@ -189,13 +170,6 @@ impl StatsArgs {
         }
         with_query("/v1/statistics", &query)
     }
-}
-
-async fn fetch_serving_version(client: &ApiClient, fleet: &str) -> anyhow::Result<api::Version> {
-    let number = number_or_serving(client, fleet, None).await?;
-    client
-        .get(&fleet_path(fleet, &format!("/versions/{number}")))
-        .await
 }
 
 #[cfg(test)]

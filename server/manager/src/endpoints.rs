@@ -98,7 +98,7 @@ pub fn impact(old: &VersionRecord, new: &VersionRecord, change: RolloutChange) -
 }
 
 /// Parses a version's endpoints, named as nodes name them in their statistics.
-fn parse_endpoints(version: &VersionRecord) -> Option<Arc<ConfigurationOutline>> {
+pub fn parse_endpoints(version: &VersionRecord) -> Option<Arc<ConfigurationOutline>> {
     let document = parse_document(version).ok()?;
     let document = coerce_like_krakend(&document);
     let endpoints = match &document["endpoints"] {

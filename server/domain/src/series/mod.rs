@@ -50,8 +50,8 @@ pub use merged::MergedSeries;
 pub(crate) use packed::SeriesName;
 pub use packed::{PackedSeries, PackedWindow, SeriesKind, WindowHeader};
 pub use query::{
-    QueryError, RowSortOrder, StatisticsQuery, StatisticsResult, TimeStepTotals, plan_step,
-    query_statistics,
+    BackendFilter, QueryError, RowSortOrder, StatisticsQuery, StatisticsResult, TimeStepTotals,
+    plan_step, query_statistics,
 };
 pub use query_rows::{ErrorStatusCount, NodeRow, ProcessUsage, TimeSeriesRow, TotalsRow};
 pub(crate) use stored::StoredWindowRef;

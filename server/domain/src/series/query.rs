@@ -2,6 +2,7 @@
 //! from per-minute windows.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::query_rows::{
     ErrorStatusCount, NodeRow, ProcessUsage, RowAccumulator, TimeSeriesRow, TotalsRow,
@@ -36,7 +37,12 @@ pub enum RowSortOrder {
     Bytes,
 }
 
-/// The filters, time range and resolution of a query. Ranges are widened to whole steps.
+/// Selects backends by the host and URL pattern that they have in the statistics.
+pub trait BackendFilter: std::fmt::Debug + Send + Sync {
+    fn matches(&self, host: &str, url_pattern: &str) -> bool;
+}
+
+/// The filters, time range and resolution of a query.
 #[derive(Clone, Debug)]
 pub struct StatisticsQuery {
     pub fleet: FleetName,
@@ -46,7 +52,9 @@ pub struct StatisticsQuery {
     /// A backend's host, its URL pattern, or both concatenated.
     pub backend: Option<String>,
     /// Selects a team's endpoints, and the backends that it may call.
-    pub team: Option<std::sync::Arc<crate::Team>>,
+    pub team: Option<Arc<crate::Team>>,
+    /// The backends of `endpoint`. Calls are counted by backend, so only configurations link the two.
+    pub endpoint_backends: Option<Arc<dyn BackendFilter>>,
     pub from_ms: Millis,
     pub to_ms: Millis,
     /// The step length, as returned by [`plan_step`].
@@ -144,7 +152,8 @@ pub fn plan_step(
     aligned(from, to, step, finest)
 }
 
-/// Rounds the time range out to multiples of `window_ms`. Fails if it then has more than `MAX_STEPS` steps.
+/// Rounds the start down to a multiple of `window_ms`, and the end up to a minute. Fails if the range then has more than
+/// `MAX_STEPS` steps.
 fn aligned(
     from: Millis,
     to: Millis,
@@ -152,7 +161,7 @@ fn aligned(
     window_ms: u64,
 ) -> Result<(Millis, Millis, u64), QueryError> {
     let from = align_down(from, window_ms);
-    let to = to.div_ceil(window_ms) * window_ms;
+    let to = to.next_multiple_of(MINUTE_MS);
     let steps = (to - from).div_ceil(step);
     if steps > MAX_STEPS {
         return Err(QueryError::TooManySteps(steps));
@@ -161,7 +170,7 @@ fn aligned(
 }
 
 impl StatisticsQuery {
-    /// Falls back to hourly steps if the range's minutes have been evicted.
+    /// Falls back to hourly steps if the range's minutes have been evicted, and to whole hours if those at its end are gone.
     ///
     /// # Errors
     /// The caller chose the step explicitly, and it is finer than the remaining windows.
@@ -173,16 +182,35 @@ impl StatisticsQuery {
         if self.step_ms < MINUTE_MS {
             return Ok(());
         }
-        if !state.has_evicted_minutes(self.from_ms) {
-            return Ok(());
+        if state.has_evicted_minutes(self.from_ms) {
+            if is_step_explicit && !self.step_ms.is_multiple_of(HOUR_MS) {
+                return Err(QueryError::Step(HOUR_MS));
+            }
+            let step = self.step_ms.max(HOUR_MS);
+            (self.from_ms, self.to_ms, self.step_ms) =
+                aligned(self.from_ms, self.to_ms, step, HOUR_MS)?;
         }
-        if is_step_explicit && !self.step_ms.is_multiple_of(HOUR_MS) {
-            return Err(QueryError::Step(HOUR_MS));
+        let last_hour = align_down(self.to_ms, HOUR_MS);
+        let has_expired = last_hour + 24 * HOUR_MS < state.meta().time_ms;
+        if self.step_ms.is_multiple_of(HOUR_MS)
+            && (has_expired || state.has_evicted_minutes(last_hour))
+        {
+            // Only a range within one hour is widened, because nothing would remain of it.
+            self.to_ms = last_hour.max(self.from_ms + HOUR_MS);
         }
-        let step = self.step_ms.max(HOUR_MS);
-        (self.from_ms, self.to_ms, self.step_ms) =
-            aligned(self.from_ms, self.to_ms, step, HOUR_MS)?;
         Ok(())
+    }
+
+    /// Whether the fleet had requests between the range's start and `time_ms`. For a range of the last ten minutes.
+    pub fn has_requests_before(&self, state: &ClusterState, time_ms: Millis) -> bool {
+        let source = QueryWindowLookup::new(state, self, None);
+        let mut total = MergedSeries::default();
+        for (start_ms, window) in source.live_totals() {
+            if start_ms < time_ms {
+                window.add_total(&mut total);
+            }
+        }
+        total.requests() > 0
     }
 
     /// Whether the query needs the leader's live statistics. The replicated state has ten-second windows only for whole fleets.
@@ -231,7 +259,7 @@ pub(super) fn execute_query(source: &QueryWindowLookup<'_>) -> StatisticsResult 
     result.top_errors = top_errors(&rows);
     result.endpoints = rows.top(SeriesKind::Endpoint, query);
     result.backends = rows.top(SeriesKind::Backend, query);
-    result.counts = [SeriesKind::Endpoint, SeriesKind::Backend].map(|kind| rows.count(kind));
+    result.counts = [SeriesKind::Endpoint, SeriesKind::Backend].map(|kind| rows.count(kind, query));
     add_time_series(source, &mut result);
     result.nodes = node_rows(source, MAX_DETAILED_NODES);
     if let Some(node) = query.node {

@@ -131,15 +131,24 @@ impl RowAccumulator {
     }
 
     /// The number of rows of this kind.
-    pub fn count(&self, kind: SeriesKind) -> usize {
-        self.all.iter().filter(|(it, _)| *it == kind).count()
+    pub fn count(&self, kind: SeriesKind, query: &StatisticsQuery) -> usize {
+        self.rows(kind, query).count()
+    }
+
+    /// The endpoint's backends are selected here, once for each row, and not in each window.
+    fn rows(&self, kind: SeriesKind, query: &StatisticsQuery) -> impl Iterator<Item = &TotalsRow> {
+        let of_kind = self.all.iter().filter(move |(own, _)| *own == kind);
+        of_kind.map(|(_, row)| row).filter(move |row| {
+            let filter = query.endpoint_backends.as_ref();
+            kind != SeriesKind::Backend
+                || filter.is_none_or(|filter| filter.matches(&row.first, &row.second))
+        })
     }
 
     /// The rows of this kind in the query's order, with those beyond `top` summed as `(other)`. Without `top`, all rows are
     /// sorted by name.
     pub fn top(&self, kind: SeriesKind, query: &StatisticsQuery) -> Vec<TotalsRow> {
-        let of_kind = self.all.iter().filter(|(it, _)| *it == kind);
-        let mut rows: Vec<TotalsRow> = of_kind.map(|(_, row)| row.clone()).collect();
+        let mut rows: Vec<TotalsRow> = self.rows(kind, query).cloned().collect();
         rows.sort_by(|a, b| (&a.first, &a.second).cmp(&(&b.first, &b.second)));
         let Some(top) = query.top else {
             return rows;

@@ -134,6 +134,7 @@ impl TestCluster {
             method: None,
             backend: None,
             team: None,
+            endpoint_backends: None,
             from_ms,
             to_ms,
             step_ms,

@@ -11,6 +11,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
 
 use super::auth::{request_log::RequestLog, signed_out::SignedOutSessions};
 use super::handlers::endpoints::CatalogCache;
+use super::handlers::statistics::EndpointBackendCache;
 use crate::{plain_callers::PlainCallerThrottle, rate_limit::RateLimiter, sign_in::IssuerCache};
 
 /// Maximum number of writes that wait for their result at the same time.
@@ -41,6 +42,7 @@ pub struct SharedHttpState {
     pub undos: FleetLocks,
     pub issuers: IssuerCache,
     pub catalog: CatalogCache,
+    pub endpoint_backends: Arc<EndpointBackendCache>,
     pub request_log: RequestLog,
     pub plain_callers: PlainCallerThrottle,
     pub rate_limiter: RateLimiter,
@@ -104,6 +106,7 @@ impl Default for SharedHttpState {
             scrapes: Arc::default(),
             issuers: IssuerCache::default(),
             catalog: CatalogCache::default(),
+            endpoint_backends: Arc::default(),
             plain_callers: PlainCallerThrottle::default(),
             request_log: RequestLog::default(),
             rate_limiter: RateLimiter::default(),

@@ -7,7 +7,7 @@ use krakend_proto::{node as wire, node::manager_message::Message as OutgoingMess
 use tonic::Status;
 
 use super::{
-    NodeServiceContext, SampleOrigin,
+    NodeServiceContext,
     registration::{SessionAdmission, registered_node},
 };
 use crate::propose::propose;
@@ -17,11 +17,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// Retains the request samples that came with a goodbye.
 pub(super) fn archive_samples(context: &NodeServiceContext, node_id: NodeId, json: &[u8]) {
     if let Some(node) = context.group.stale().state.node(node_id) {
-        let origin = SampleOrigin::of(node);
-        context
-            .sessions
-            .sample_archives
-            .insert(node.fleet.clone(), origin, json);
+        let archives = &context.sessions.sample_archives;
+        archives.insert(node, json, crate::clock::now_ms());
     }
 }
 

@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures::{StreamExt, stream};
-use krakend_domain::{FleetName, NodeId, NodeRecord, NodeState};
+use krakend_domain::{ClusterState, FleetName, NodeId, NodeRecord, NodeState};
 use krakend_gateway::samples::{
     BackendCall, FailureCause, FailureCount, Rejection, RequestSample, SampleQuery,
     SampleSearchResult,
@@ -67,6 +67,9 @@ pub struct FleetSearchResult {
     pub rejections: Vec<(FailureCount<Rejection>, usize)>,
     /// The running nodes that contributed nothing, each with the reason.
     pub skipped: Vec<(SampleOrigin, String)>,
+    /// Some node's earlier samples and counts are lost.
+    #[serde(default)]
+    pub complete_from_ms: u64,
 }
 
 impl FleetSearch {
@@ -203,7 +206,10 @@ async fn search_as_leader(context: &NodeServiceContext, search: &FleetSearch) ->
         .map(SampleOrigin::of)
         .filter(|it| search.includes(it))
         .collect();
-    drop(state);
+    merger.result.complete_from_ms = stopped_nodes(&state, search)
+        .map(|(id, stopped_ms)| archives.complete_from_ms_of_stopped(id, stopped_ms))
+        .max()
+        .unwrap_or(0);
     if let Some(name) = search
         .node
         .clone()
@@ -226,11 +232,39 @@ async fn search_as_leader(context: &NodeServiceContext, search: &FleetSearch) ->
     let mut results = calls.buffer_unordered(MAX_CONCURRENT_NODES);
     while let Some((origin, found)) = results.next().await {
         match found {
-            Ok(found) => merger.add(&origin, found),
+            Ok(found) => {
+                if let Some(node) = state.node(NodeId(origin.id)) {
+                    let own = archives.complete_from_ms(node, found.started_ms);
+                    merger.result.complete_from_ms = merger.result.complete_from_ms.max(own);
+                }
+                merger.add(&origin, found);
+            }
             Err(reason) => merger.result.skipped.push((origin, reason)),
         }
     }
     merger.finish()
+}
+
+/// The selected nodes that no longer run, each with the latest time at which it may have served.
+fn stopped_nodes(
+    state: &ClusterState,
+    search: &FleetSearch,
+) -> impl Iterator<Item = (NodeId, u64)> {
+    let registered = state.nodes_of(&search.fleet).filter_map(|node| {
+        let is_stopped = matches!(node.state, NodeState::Down | NodeState::Removed);
+        if !is_stopped || !search.includes(&SampleOrigin::of(node)) {
+            return None;
+        }
+        Some((node.id, node.reported_until_ms?))
+    });
+    let former = state.former_nodes().filter(|node| {
+        let origin = SampleOrigin {
+            id: node.id.0,
+            name: node.name.clone(),
+        };
+        node.fleet == search.fleet && state.node(node.id).is_none() && search.includes(&origin)
+    });
+    registered.chain(former.map(|node| (node.id, node.removed_ms)))
 }
 
 async fn search_node(

@@ -8,10 +8,9 @@ pub fn search(sampler: &RequestSampler, query: &[u8]) -> serde_json::Result<Vec<
     encode(&sampler.search(&serde_json::from_slice(query)?))
 }
 
-/// Returns the JSON that a stopping node leaves with the leader. Empty if there is nothing to leave.
+/// Returns the JSON that a stopping node leaves with the leader. Even without samples it shows that none were lost.
 pub fn archive(sampler: &RequestSampler) -> Vec<u8> {
-    let archive = Some(sampler.archive()).filter(|it| !it.is_empty());
-    archive.and_then(|it| encode(&it).ok()).unwrap_or_default()
+    encode(&sampler.archive()).unwrap_or_default()
 }
 
 pub fn encode(samples: &impl serde::Serialize) -> serde_json::Result<Vec<u8>> {

@@ -285,3 +285,25 @@ fn a_nodes_time_buckets_distinguish_missing_samples_from_zero_requests() {
         assert_eq!(known.collect::<Vec<_>>(), expected);
     }
 }
+
+#[test]
+fn a_long_range_counts_no_request_after_its_end() {
+    let mut group = TestCluster::bootstrapped();
+    for (wait_ms, requests) in [(0, 1), (70 * MINUTE_MS, 10), (30 * MINUTE_MS, 100)] {
+        group.advance(wait_ms);
+        group.record(1, group.now, one_endpoint("/a", requests));
+    }
+    let counted = |group: &TestCluster| {
+        let range = (START_MS - 48 * HOUR_MS, START_MS + 90 * MINUTE_MS);
+        let mut query = group.query(HOUR_MS);
+        (query.from_ms, query.to_ms, query.step_ms) =
+            plan_step(range, None, group.now).expect("planned");
+        query.fit_to_retention(&group.state, false).expect("stored");
+        let requests = query_statistics(&group.state, &query).total.requests();
+        (requests, (query.to_ms - START_MS) / MINUTE_MS)
+    };
+    group.advance(2 * HOUR_MS);
+    assert_eq!(counted(&group), (11, 90), "the last hour has its minutes");
+    group.advance(24 * HOUR_MS);
+    assert_eq!(counted(&group), (1, 60));
+}

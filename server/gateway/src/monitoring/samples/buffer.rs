@@ -99,6 +99,7 @@ impl SampleBuffer {
             samples: fit_into_message(ranked.into_iter().map(|it| it.1.clone())),
             failures: fit_into_message(self.failures.newest_first()),
             rejections: fit_into_message(self.rejections.newest_first()),
+            started_ms: None,
         }
     }
 }

@@ -38,7 +38,7 @@ use parking_lot::Mutex;
 use crate::base::clock::wall_clock_ms;
 
 /// Samples and failure counts are deleted after a day.
-const RETENTION_MS: u64 = 24 * 3_600_000;
+pub const RETENTION_MS: u64 = 24 * 3_600_000;
 /// The limit for the details of a backend's error.
 pub(crate) const MAX_ERROR_BYTES: usize = 256;
 
@@ -68,6 +68,7 @@ pub struct SampleOptions {
 #[derive(Debug, Default)]
 pub struct RequestSampler {
     options: OnceLock<SampleOptions>,
+    started_ms: OnceLock<u64>,
     version: AtomicU64,
     input_round: AtomicU64,
     state: Mutex<SamplerState>,
@@ -88,6 +89,7 @@ impl RequestSampler {
     /// Starts sampling. Only the first call has an effect.
     pub fn enable(&self, options: SampleOptions) {
         self.options.get_or_init(|| options);
+        self.started_ms.get_or_init(wall_clock_ms);
     }
 
     /// Sets the number of the fleet's version that serves new requests.
@@ -177,6 +179,7 @@ impl RequestSampler {
         state.store_matched(now_ms);
         SampleSearchResult {
             is_off: self.is_off(),
+            started_ms: self.started_ms.get().copied(),
             ..state.buffer.search(query, now_ms)
         }
     }
@@ -185,7 +188,10 @@ impl RequestSampler {
     pub fn archive(&self) -> SampleArchive {
         let mut state = self.state.lock();
         state.store_matched(u64::MAX);
-        state.buffer.archive()
+        SampleArchive {
+            started_ms: self.started_ms.get().copied(),
+            ..state.buffer.archive()
+        }
     }
 
     /// Adds the masked rejections since the last call to their endpoints' statistics.

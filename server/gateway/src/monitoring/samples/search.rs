@@ -57,6 +57,8 @@ pub struct SampleSearchResult {
     pub rejections: Vec<FailureCount<Rejection>>,
     /// Whether the node is set to keep no samples.
     pub is_off: bool,
+    /// When the node's process began to sample.
+    pub started_ms: Option<u64>,
 }
 
 /// The samples and failure counts that a stopping node leaves with the leader.
@@ -66,6 +68,8 @@ pub struct SampleArchive {
     pub(super) samples: Vec<RequestSample>,
     pub(super) failures: Vec<FailureHistory<BackendCall>>,
     pub(super) rejections: Vec<FailureHistory<Rejection>>,
+    /// When the node's process began to sample.
+    pub started_ms: Option<u64>,
 }
 
 impl SampleArchive {
@@ -81,11 +85,6 @@ impl SampleArchive {
         self.samples.retain(|it| it.time_ms >= oldest_ms);
         self.failures.retain(|it| it.last_ms >= oldest_ms);
         self.rejections.retain(|it| it.last_ms >= oldest_ms);
-    }
-
-    /// Whether there are neither samples nor counts.
-    pub fn is_empty(&self) -> bool {
-        self.samples.is_empty() && self.failures.is_empty() && self.rejections.is_empty()
     }
 }
 
@@ -110,6 +109,7 @@ impl SampleQuery {
             failures: self.count(failures.filter(|it| self.matches_host(&it.cause)), &range),
             rejections: self.count(rejections.filter(|_| self.host.is_none()), &range),
             is_off: false,
+            started_ms: None,
         }
     }
 

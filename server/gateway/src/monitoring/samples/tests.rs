@@ -92,7 +92,10 @@ fn nothing_is_found_or_kept_after_a_day() {
     let mut archive = buffer.archive();
     archive.expire(NOW_MS + RETENTION_MS + 1);
     buffer.expire(NOW_MS + RETENTION_MS + MINUTE_MS);
-    assert!(archive.is_empty() && buffer.archive().is_empty());
+    assert_eq!(
+        [archive, buffer.archive()],
+        [Default::default(), Default::default()]
+    );
 }
 
 #[test]

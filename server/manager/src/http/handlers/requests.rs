@@ -9,14 +9,14 @@ use axum::{
 use krakend_api as api;
 use krakend_domain::FleetName;
 use krakend_gateway::samples::{
-    BackendCall, FailureKind, RejectionReason, RequestSample, SampleQuery,
+    BackendCall, FailureKind, RETENTION_MS, RejectionReason, RequestSample, SampleQuery,
 };
 use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::incidents::parse_time;
 use crate::{
-    clock::rfc3339,
+    clock::{self, rfc3339},
     http::{ApiContext, auth::caller::ApiCaller, path::parse_fleet_name, problem::ApiError},
     nodes::{FleetSearch, FleetSearchResult, SampleOrigin, search_requests},
     publishing::require_fleet,
@@ -76,7 +76,7 @@ impl ScopeQuery {
     fn into_search(self, api: &ApiContext, query: SampleQuery) -> Result<FleetSearch, ApiError> {
         let fleet = self.fleet.as_deref().map(parse_fleet_name).transpose()?;
         let fleet = fleet.unwrap_or_else(FleetName::default_fleet);
-        let from_ms = parse_time("from", self.from.as_deref())?.unwrap_or(0);
+        let from_ms = parse_time("from", self.from.as_deref())?;
         let to_ms = parse_time("to", self.to.as_deref())?;
         let state = api.group.stale().state;
         require_fleet(&state, &fleet)?;
@@ -84,7 +84,7 @@ impl ScopeQuery {
         if let Some(team) = filter(self.team) {
             prefixes.extend(state.require_team(&fleet, &team)?.prefixes.iter().cloned());
         }
-        if to_ms.is_some_and(|it| it < from_ms) {
+        if to_ms.is_some() && to_ms < from_ms {
             return Err(ApiError::bad_request(
                 "bad-range",
                 "`from` must not be after `to`",
@@ -94,7 +94,7 @@ impl ScopeQuery {
             fleet,
             node: filter(self.node),
             query: SampleQuery {
-                from_ms,
+                from_ms: from_ms.unwrap_or_else(|| clock::now_ms().saturating_sub(RETENTION_MS)),
                 to_ms,
                 endpoint: filter(self.endpoint).map(without_method),
                 host: filter(self.host),
@@ -140,6 +140,7 @@ pub async fn list(
     let result = search_requests(&api.nodes, &search).await?;
     Ok(Json(api::RequestSearchResult {
         skipped_nodes: skipped_nodes(&result),
+        complete_from: complete_from(&search, &result),
         has_more: result.has_more,
         requests: result
             .samples
@@ -186,6 +187,7 @@ pub async fn failures(
     let search = scope.into_search(&api, SampleQuery::default())?;
     let result = search_requests(&api.nodes, &search).await?;
     let skipped_nodes = skipped_nodes(&result);
+    let complete_from = complete_from(&search, &result);
     let failures = result
         .failures
         .into_iter()
@@ -208,7 +210,20 @@ pub async fn failures(
         failures: failures.collect(),
         rejections: rejections.collect(),
         skipped_nodes,
+        complete_from,
     }))
+}
+
+/// The time before which samples are missing, if the search begins earlier.
+fn complete_from(search: &FleetSearch, result: &FleetSearchResult) -> Option<String> {
+    /// A search of the last day has begun a moment ago.
+    const SLACK_MS: u64 = 60_000;
+    let oldest_ms = clock::now_ms().saturating_sub(RETENTION_MS);
+    let from_ms = search.query.from_ms;
+    if result.complete_from_ms > from_ms.max(oldest_ms) {
+        return Some(rfc3339(result.complete_from_ms));
+    }
+    (from_ms + SLACK_MS < oldest_ms).then(|| rfc3339(oldest_ms))
 }
 
 fn skipped_nodes(result: &FleetSearchResult) -> Vec<api::SkippedNode> {

@@ -1,11 +1,11 @@
 //! Fine-grained statistics of the last few minutes, by node, endpoint and backend. The leader holds them in memory, and other
 //! managers query the leader.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use axum::http::StatusCode;
 use krakend_api::Statistics;
-use krakend_domain::MINUTE_MS;
+use krakend_domain::{ClusterState, StatisticsQuery};
 
 use super::{StatisticsParams, bad_range, parse_query, to_api_statistics};
 use crate::{
@@ -32,32 +32,9 @@ pub async fn query_leader(
     response.ok_or_else(no_leader_error)
 }
 
-/// Adds the leader's endpoint and backend series, because the replicated state has ten-second windows only for the fleet as a
-/// whole.
-pub async fn add_leader_series(
-    api: &ApiContext,
-    query: &StatisticsParams,
-    body: Statistics,
-) -> Statistics {
-    match query_leader(api, query).await {
-        Ok(from_leader) => merge_series(body, from_leader),
-        Err(_) => body,
-    }
-}
-
-/// Uses the leader's finer series only if they cover the whole range. After a recent leader change they do not, and the series
-/// keep their one-minute steps.
-fn merge_series(mut body: Statistics, from_leader: Statistics) -> Statistics {
-    let first = body.points.first();
-    let first = first.and_then(|point| parse_rfc3339(&point.start));
-    let since = from_leader.detail.endpoints_from.as_deref();
-    // Allow a minute of slack: a new group's first samples may slightly predate the leader's first complete step.
-    if since.and_then(parse_rfc3339) <= first.map(|at| at + MINUTE_MS) {
-        body.detail.series_step_ms = from_leader.detail.series_step_ms;
-        body.endpoint_series = from_leader.endpoint_series;
-        body.backends = from_leader.backends;
-    }
-    body
+/// Whether the leader's response has all requests of the range. It lacks those from before the leader's election.
+pub fn covers_range(state: &ClusterState, query: &StatisticsQuery, response: &Statistics) -> bool {
+    parse_rfc3339(&response.from).is_some_and(|from_ms| !query.has_requests_before(state, from_ms))
 }
 
 /// Handles a query that another manager relayed to this leader. An empty response means failure.
@@ -76,7 +53,9 @@ async fn query_local(api: &ApiContext, query: StatisticsParams) -> Result<Statis
     parsed.fit_to_retention(&state, true).map_err(bad_range)?;
     let steps = api.nodes.sessions.live_statistics.steps(&parsed);
     let steps = steps.ok_or_else(no_leader_error)?;
+    let backends = Arc::clone(&api.shared.endpoint_backends);
     let running = STATISTICS_QUEUE.run(move || {
+        parsed.endpoint_backends = backends.filter(&state, &parsed);
         let result = steps.run_query(&state, &mut parsed);
         to_api_statistics(&state, &parsed, &result, now)
     });
@@ -89,39 +68,4 @@ fn no_leader_error() -> ApiError {
         "no-leader",
         "only the leader has steps below 60s for a node, endpoint or backend, and no leader answers: retry in a few seconds, or use `step=60s`",
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use krakend_api::{StatisticsDetail, StatisticsPoint};
-
-    use super::*;
-
-    #[test]
-    fn endpoint_series_use_ten_second_steps_once_the_leader_covers_the_whole_range() {
-        let series_step = |first: &str, since: &str| {
-            let point = StatisticsPoint {
-                start: first.into(),
-                ..Default::default()
-            };
-            let detail = |series_step_ms, since: Option<&str>| StatisticsDetail {
-                series_step_ms,
-                endpoints_from: since.map(Into::into),
-                ..Default::default()
-            };
-            let body = Statistics {
-                points: vec![point],
-                detail: detail(60_000, None),
-                ..Default::default()
-            };
-            let from_leader = Statistics {
-                detail: detail(10_000, Some(since)),
-                ..Default::default()
-            };
-            merge_series(body, from_leader).detail.series_step_ms
-        };
-        let since = "2026-11-17T13:02:10Z";
-        assert_eq!(series_step("2026-11-17T13:02:00Z", since), 10_000);
-        assert_eq!(series_step("2026-11-17T12:55:00Z", since), 60_000);
-    }
 }

@@ -1,5 +1,6 @@
 //! Serves statistics queries and converts their results to API types. `krakend_domain` evaluates the queries.
 
+mod endpoint_backends;
 pub mod live_statistics;
 mod params;
 
@@ -29,6 +30,7 @@ use crate::{
     memory::STATISTICS_QUEUE,
 };
 
+pub use endpoint_backends::EndpointBackendCache;
 pub use params::{StatisticsParams, bad_range, parse_query};
 
 /// A node that has not reported for this long is left out of the live statistics.
@@ -69,19 +71,35 @@ pub async fn query(
             parsed.step_ms = MINUTE_MS;
             None
         }
+        Ok(Some(body)) if !live_statistics::covers_range(&state, &parsed, &body) => {
+            parsed.step_ms = MINUTE_MS;
+            None
+        }
         result => result?,
     };
     let body = match from_leader {
         Some(body) => body,
         None => {
+            // The replicated state has ten-second windows only for the fleet as a whole.
             // A caller that sends `top=1` charts only the fleet's total, and needs no detailed series.
             let needs_leader_series = parsed.step_ms < MINUTE_MS && parsed.top != Some(1);
-            let work =
-                move || to_api_statistics(&state, &parsed, &query_statistics(&state, &parsed), now);
-            match (STATISTICS_QUEUE.run(work).await?, needs_leader_series) {
-                (body, true) => live_statistics::add_leader_series(&api, &query, body).await,
-                (body, false) => body,
+            let work = {
+                let (api, mut parsed) = (api.clone(), parsed.clone());
+                move || {
+                    parsed.endpoint_backends = api.shared.endpoint_backends.filter(&state, &parsed);
+                    to_api_statistics(&state, &parsed, &query_statistics(&state, &parsed), now)
+                }
+            };
+            let mut body = STATISTICS_QUEUE.run(work).await?;
+            if needs_leader_series
+                && let Ok(finer) = live_statistics::query_leader(&api, &query).await
+                && live_statistics::covers_range(&view.state, &parsed, &finer)
+            {
+                body.detail.series_step_ms = finer.detail.series_step_ms;
+                body.endpoint_series = finer.endpoint_series;
+                body.backends = finer.backends;
             }
+            body
         }
     };
     Ok(json_response(&view, body))
@@ -162,7 +180,10 @@ pub fn to_api_statistics(
         totals: totals(&result.total),
         latency: merged_latency(&result.total),
         points: (result.steps.iter())
-            .map(|(start, step)| statistics_point(&progress, *start, result.step_ms, step, now))
+            .map(|(start, step)| {
+                let step_ms = result.step_ms.min(query.to_ms - start);
+                statistics_point(&progress, *start, step_ms, step, now)
+            })
             .collect(),
         endpoints: result.endpoints.iter().map(endpoint_totals).collect(),
         backends: (result.backends.iter())
@@ -187,6 +208,7 @@ pub fn to_api_statistics(
             other: result.has_other,
             endpoints: result.counts[0] as u64,
             backends: result.counts[1] as u64,
+            backends_of_endpoint: query.endpoint_backends.is_some(),
         },
     }
 }
@@ -377,6 +399,7 @@ mod tests {
                 method: None,
                 backend: Some("http://b".into()),
                 team: None,
+                endpoint_backends: None,
                 from_ms,
                 to_ms: from_ms + MINUTE_MS,
                 step_ms: MINUTE_MS,

@@ -25,7 +25,7 @@ pub struct StatisticsParams {
     /// Only this node
     #[param(value_type = Option<String>, format = "uuid")]
     node: Option<Uuid>,
-    /// Only this endpoint
+    /// Only this endpoint, and the backends that it had in the time range; their calls include those of other endpoints
     endpoint: Option<String>,
     /// Only this method
     method: Option<String>,
@@ -42,9 +42,9 @@ pub struct StatisticsParams {
     /// Length of the time range in seconds, instead of `from`
     range_s: Option<u64>,
     /// Time series resolution, for example 60s or 1h. Must be a multiple of 60s, or of 1h if the range starts more than a day ago
-    /// or per-minute data was dropped to save space. 10s, 20s and 30s are available for the last ten minutes; for a node, an
-    /// endpoint or a backend, only since the current leader was elected, as `from` in the response shows. With `consistency=stale`,
-    /// one-minute steps are returned if ten-second data is unavailable
+    /// or per-minute data was dropped to save space. 10s, 20s and 30s are available for the last ten minutes. One-minute steps are returned instead, as
+    /// `step_ms` shows, if the leader was elected within the range and the query has a filter. With `consistency=stale` they are
+    /// also returned if no leader responds
     pub(super) step: Option<String>,
     /// Maximum number of endpoints and backends to list; the rest are summed as (other)
     #[param(minimum = 1, maximum = 2000)]
@@ -114,6 +114,7 @@ pub fn parse_query(
         .map(|team| state.require_team(&fleet, &team).cloned());
     Ok(ParsedQuery {
         team: team.transpose()?,
+        endpoint_backends: None,
         fleet,
         node: query.node.map(NodeId),
         endpoint: query.endpoint,
