@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use krakend_domain::{
-    CauseKind, ClusterState, Incident, IncidentSeverity, IncidentStatus, IncidentSubject, plural,
+    CauseKind, ClusterState, Incident, IncidentSeverity, IncidentStatus, IncidentSubject,
+    IncidentValue, plural,
 };
 
 use crate::AlarmKind;
@@ -67,22 +68,35 @@ impl IncidentGroup {
 
     /// For example, `orders:8000 refuses connections; 15 endpoints fail`.
     pub fn title(&self, state: &ClusterState) -> String {
+        self.title_with(state, self.lead().worst)
+    }
+
+    /// The title with this value of the lead.
+    pub fn title_with(&self, state: &ClusterState, value: Option<IncidentValue>) -> String {
         let lead = self.lead();
         let is_plain = self.members.len() == 1
             && !AlarmKind::of(&lead.key).is_some_and(AlarmKind::measures_requests);
         match state.incident_cause(lead.id).filter(|_| !is_plain) {
-            None => incident_title(state, lead, lead.worst),
+            None => incident_title(state, lead, value),
             Some(cause) if cause.kind == CauseKind::Version => {
-                format!("{}; {}", capitalise(&self.effect(state)), cause.summary)
+                format!(
+                    "{}; {}",
+                    capitalise(&self.effect(state, value)),
+                    cause.summary
+                )
             }
             Some(cause) if cause.kind == CauseKind::Host => {
-                format!("{}; {}", cause.summary, self.effect(state))
+                format!("{}; {}", cause.summary, self.effect(state, value))
             }
-            Some(cause) => format!("{}; {}", capitalise(&cause.summary), self.effect(state)),
+            Some(cause) => format!(
+                "{}; {}",
+                capitalise(&cause.summary),
+                self.effect(state, value)
+            ),
         }
     }
 
-    fn effect(&self, state: &ClusterState) -> String {
+    fn effect(&self, state: &ClusterState, value: Option<IncidentValue>) -> String {
         let lead = self.lead();
         let subjects = self
             .members
@@ -93,7 +107,7 @@ impl IncidentGroup {
             .filter(|subject| matches!(subject, IncidentSubject::Endpoint { .. }))
             .collect();
         if endpoints.len() < 2 {
-            return render(state, lead, lead.worst);
+            return render(state, lead, value);
         }
         let is_active = self
             .members

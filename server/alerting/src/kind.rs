@@ -85,6 +85,7 @@ alarm_kinds! {
     RolloutRolledBack "rollout-rolled-back" Configuration Warning 0 "the rollout of {subject} failed and was rolled back";
     TeamPublicationFailed "team-publication-failed" Configuration Warning 0 "a publication of team {subject} failed or was reverted";
     SourceRolledBack "source-rolled-back" Configuration Warning 0 "a source of {subject} {is|was} still serving after its rollback elsewhere";
+    VariableOutdated "variable-outdated" Configuration Warning 900 "{subject} still {serves|served} the old value of {count variable}";
     TeamApprovalPending "team-approval-pending" Configuration Info 0 "a publication of team {subject} {waits|waited} for approval";
     NodeFailing "node-failing" Nodes Warning 30 "{share} requests on {subject} {fail|failed}";
     NodeRefusing "node-refusing" Nodes Warning 30 "node {subject} {refuses|refused} requests that other nodes {serve|served}";
@@ -98,6 +99,7 @@ alarm_kinds! {
     NodesVersionBehind "nodes-version-behind" Nodes Warning 60 "{nodes are} behind the fleet's version";
     NodesAccessBehind "nodes-access-behind" Nodes Critical 30 "{nodes are} behind on API keys and revocations";
     NodesNotAccepting "nodes-not-accepting" Nodes Critical 30 "{nodes are} not accepting connections";
+    NodesClockOff "nodes-clock-off" Nodes Warning 60 "{nodes are} running with a wrong clock";
     NodesNotReady "nodes-not-ready" Nodes Warning 30 "{nodes are} not ready";
     NoNodes "no-nodes" Nodes Critical 30 "fleet {subject} {has|had} no node left in traffic";
     GatewayCertificateExpiring "gateway-certificate-expiring" Nodes Warning 0 "a TLS certificate of fleet {subject} {needs|needed} renewal";

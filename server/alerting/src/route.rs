@@ -79,25 +79,39 @@ impl PendingNotification {
     }
 }
 
-/// The silence that covers an incident now, or that did when its problem ended.
+/// The longest silence that covers an incident now, or that did when its problem ended.
 pub fn silence_of<'s>(
     state: &'s ClusterState,
     incident: &Incident,
     now: Millis,
 ) -> Option<ActiveSilence<'s>> {
-    if let Some(silence) = state.silence(incident, now) {
-        return Some(ActiveSilence {
-            id: None,
-            by: &silence.by,
-            until_ms: silence.until_ms,
-        });
-    }
+    let is_over = incident.recovered_ms().is_some();
+    let grace_ms = if is_over { SILENCE_GRACE_MS } else { 0 };
+    let of_key = state.silence(incident, now).map(|silence| ActiveSilence {
+        id: None,
+        by: &silence.by,
+        until_ms: silence.until_ms,
+    });
+    let of_labels = label_silence_of(state, incident, now, grace_ms);
+    of_labels
+        .into_iter()
+        .chain(of_key)
+        .max_by_key(|silence| silence.until_ms)
+}
+
+/// A silence covers the incidents that began under it for `grace_ms` after its end.
+fn label_silence_of<'s>(
+    state: &'s ClusterState,
+    incident: &Incident,
+    now: Millis,
+    grace_ms: u64,
+) -> Option<ActiveSilence<'s>> {
     let time_ms = incident.recovered_ms().unwrap_or(now);
     let current: Vec<_> = state
         .label_silences()
         .filter(|(_, silence)| {
             let grace_ms = if incident.started_ms < silence.ends_ms {
-                SILENCE_GRACE_MS
+                grace_ms
             } else {
                 0
             };
@@ -132,7 +146,8 @@ pub(crate) fn is_silenced(state: &ClusterState, incident: &Incident, now: Millis
             was_silenced: true,
             ..
         }
-    ) || silence_of(state, incident, now).is_some()
+    ) || state.silence(incident, now).is_some()
+        || label_silence_of(state, incident, now, SILENCE_GRACE_MS).is_some()
 }
 
 /// Whether the incident passes the destination's filters.
@@ -241,15 +256,13 @@ fn sums_endpoints(incident: &Incident) -> bool {
     )
 }
 
-/// The members that acknowledge a group's notification. A team speaks only for itself, so the
-/// notification goes on until every owner in it has responded, or an operator has.
-fn acknowledged_members(state: &ClusterState, mut group: IncidentGroup) -> Option<IncidentGroup> {
-    group.members.retain(|member| member.is_open());
-    let (acknowledged, others): (Vec<_>, Vec<_>) = group
-        .members
-        .into_iter()
-        .partition(|member| member.acknowledgement.is_some());
-    let is_covered = |other: &Arc<Incident>| {
+/// A team speaks only for itself, so a group's notification goes on until every owner in it has
+/// responded, or an operator has.
+fn is_group_acknowledged(state: &ClusterState, group: &IncidentGroup) -> bool {
+    let open = group.members.iter().filter(|member| member.is_open());
+    let (acknowledged, others): (Vec<_>, Vec<_>) =
+        open.partition(|member| member.acknowledgement.is_some());
+    let is_covered = |other: &Incident| {
         let owner = state.team_of_incident(other.id);
         (owner.is_none() && sums_endpoints(other))
             || acknowledged.iter().any(|member| {
@@ -257,11 +270,7 @@ fn acknowledged_members(state: &ClusterState, mut group: IncidentGroup) -> Optio
                     || state.team_of_incident(member.id) == owner
             })
     };
-    if acknowledged.is_empty() || !others.iter().all(is_covered) {
-        return None;
-    }
-    group.members = acknowledged;
-    Some(group)
+    !acknowledged.is_empty() && others.iter().all(|other| is_covered(other))
 }
 
 /// A destination that knows of a problem always learns of its end, whatever the silences and filters
@@ -307,14 +316,15 @@ fn next_notification(
             let known = select(&|member| member.severity >= *severity && is_routed(member))
                 .or_else(|| select(&|member| member.severity >= *severity))?;
             let wanted = select(&|member| member.is_open() && is_wanted(member));
-            match wanted.filter(|wanted| wanted.lead().severity > *severity) {
-                Some(wanted) => (NotificationEvent::Escalated, wanted),
-                None if !known.lead().is_open() => (NotificationEvent::Resolved, known),
-                None if *is_acknowledged => return None,
-                None => {
-                    let acknowledged = acknowledged_members(state, known)?;
-                    (NotificationEvent::Acknowledged, acknowledged)
+            match wanted {
+                Some(wanted) if wanted.lead().severity > *severity => {
+                    (NotificationEvent::Escalated, wanted)
                 }
+                _ if !known.lead().is_open() => (NotificationEvent::Resolved, known),
+                Some(_) if !is_acknowledged && is_group_acknowledged(state, &known) => {
+                    (NotificationEvent::Acknowledged, known)
+                }
+                _ => return None,
             }
         }
     };

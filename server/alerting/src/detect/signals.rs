@@ -315,11 +315,36 @@ pub struct Collapse {
 /// Finds bad responses that have replaced at least `share` of the usual successes. Those that come
 /// on top of them, as a scanner's do, are no collapse.
 pub fn collapse(periods: &[Period], share: f64, min_errors: u64) -> Option<Collapse> {
+    let periods = &without_ended_outages(periods, min_errors);
     let partial = partial_collapse(periods, share, min_errors);
     if partial.as_ref().is_some_and(|partial| partial.is_certain) {
         return partial;
     }
     total_collapse(periods, min_errors).or(partial)
+}
+
+/// Removes the outages of other kinds that have ended, with their first and last minutes. They say
+/// nothing about the usual successes.
+fn without_ended_outages(periods: &[Period], min_errors: u64) -> Vec<Period> {
+    let mut is_retained = vec![true; periods.len()];
+    let mut start = 0;
+    for run in periods.chunk_by(|a, b| (a.served == 0) == (b.served == 0)) {
+        let sum = Period::sum(run);
+        let is_outage = sum.served == 0 && sum.failed_otherwise >= sum.bad.max(2 * min_errors);
+        if is_outage && start > 0 {
+            let end = periods.len().min(start + run.len() + 1);
+            for index in start - 1..end {
+                is_retained[index] =
+                    periods[index].served > 0 && periods[index].failed_otherwise == 0;
+            }
+        }
+        start += run.len();
+    }
+    let retained = periods
+        .iter()
+        .zip(is_retained)
+        .filter(|(_, is_retained)| *is_retained);
+    retained.map(|(period, _)| *period).collect()
 }
 
 /// Nothing is served any more, and about as many requests are bad as used to succeed. Unlike a

@@ -54,6 +54,20 @@ fn a_collapse_of_successes_pages_whatever_the_status_until_they_return() {
 }
 
 #[test]
+fn a_collapse_pages_right_after_an_outage_of_another_kind() {
+    for (load, kind) in unserved(20) {
+        let mut leader = TestLeader::new();
+        leader.serve(14 * MINUTE_MS, &except([responses("/users", 502, 20)]));
+        leader.serve(70_000, &healthy());
+        leader.serve(100_000, &except([load]));
+        let is_reported = leader.state.open_incidents().any(|incident| {
+            AlarmKind::of(&incident.key) == Some(kind) && incident.status == IncidentStatus::Active
+        });
+        assert!(is_reported, "{kind:?}");
+    }
+}
+
+#[test]
 fn a_redeploy_of_ten_seconds_and_steady_errors_of_two_percent_open_nothing() {
     let mut leader = TestLeader::new();
     let steady = PATHS

@@ -8,6 +8,7 @@ use krakend_domain::{
 };
 
 use super::leader::*;
+use crate::AlarmKind;
 use crate::NotificationEvent::{Acknowledged, Opened, Resolved};
 
 impl TestLeader {
@@ -19,6 +20,14 @@ impl TestLeader {
             by: "ops".into(),
             comment: String::new(),
         }));
+    }
+
+    fn acknowledge_incident(&mut self, id: u64) {
+        self.change_incident(IncidentCommand::SetAcknowledged {
+            id,
+            is_acknowledged: true,
+            by: "ops".into(),
+        });
     }
 
     pub fn route(&mut self, name: &str, label: (&str, &str)) {
@@ -119,7 +128,7 @@ fn the_fleet_does_not_page_for_failures_whose_endpoints_are_silenced() {
 }
 
 #[test]
-fn an_acknowledgement_reaches_only_the_destinations_of_its_incident() {
+fn an_acknowledgement_covers_the_whole_outage_in_every_destination() {
     let mut leader = TestLeader::new();
     leader.route("a", ("endpoint", "GET /orders/a"));
     leader.route("b", ("endpoint", "GET /orders/b"));
@@ -138,8 +147,80 @@ fn an_acknowledgement_reaches_only_the_destinations_of_its_incident() {
         is_acknowledged: true,
         by: "ops".into(),
     });
-    assert_eq!(leader.events("a"), [Acknowledged]);
-    assert_eq!(leader.events("b"), []);
+    assert_eq!(
+        [leader.events("a"), leader.events("b")],
+        [[Acknowledged]; 2]
+    );
+    let sent = leader.deliver(PAGER);
+    assert!(
+        sent[0]
+            .group
+            .title(&leader.state)
+            .ends_with("endpoints fail")
+    );
+    let mut open = leader.state.open_incidents();
+    assert!(open.all(|incident| incident.acknowledgement.is_some()));
+}
+
+#[test]
+fn an_endpoint_that_joins_an_acknowledged_outage_is_acknowledged() {
+    let mut leader = TestLeader::new();
+    leader.serve(3 * MINUTE_MS, &except([refused("/orders/a")]));
+    leader.acknowledge_incident(1);
+    leader.serve(3 * MINUTE_MS, &orders_are_down());
+    assert!(leader.incidents(AlarmKind::EndpointFailing).len() > 1);
+    let mut open = leader.state.open_incidents();
+    assert!(open.all(|incident| incident.acknowledgement.is_some()));
+}
+
+#[test]
+fn the_acknowledgement_of_a_silenced_outage_is_not_sent() {
+    let mut leader = TestLeader::new();
+    leader.serve(3 * MINUTE_MS, &orders_are_down());
+    leader.plan_silence(("host", "orders:8000"), 0, HOUR_MS);
+    leader.acknowledge_incident(1);
+    assert_eq!(leader.events(PAGER), []);
+}
+
+#[test]
+fn the_last_silence_of_an_incident_holds_and_ending_it_spares_a_wider_one() {
+    let mut leader = TestLeader::new();
+    leader.serve(3 * MINUTE_MS, &orders_are_down());
+    let remaining_hours = |leader: &TestLeader| {
+        let silence =
+            crate::silence_of(&leader.state, leader.state.incident(1).unwrap(), leader.now);
+        silence.map(|silence| (silence.until_ms - leader.now) / HOUR_MS)
+    };
+    let silence = |leader: &mut TestLeader, is_of_cause: bool, hours: Option<u64>| {
+        let duration_ms = hours.map(|hours| hours * HOUR_MS);
+        match duration_ms.filter(|_| is_of_cause) {
+            Some(duration_ms) => {
+                leader.change_alerting(AlertingCommand::AddSilence(LabelSilence {
+                    matchers: matchers(&[("cause", "orders:8000"), ("fleet", "default")]),
+                    starts_ms: leader.now,
+                    ends_ms: leader.now + duration_ms,
+                    by: "ops".into(),
+                    comment: String::new(),
+                }))
+            }
+            None => leader.change_incident(IncidentCommand::SetSilence {
+                id: 1,
+                duration_ms,
+                by: "ops".into(),
+            }),
+        }
+    };
+    for [first, second] in [[true, true], [true, false], [false, true], [false, false]] {
+        silence(&mut leader, first, Some(168));
+        silence(&mut leader, second, Some(1));
+        assert_eq!(remaining_hours(&leader), Some(1), "{first}, {second}");
+        silence(&mut leader, false, None);
+        assert_eq!(remaining_hours(&leader), None, "{first}, {second}");
+    }
+    leader.plan_silence(("fleet", "default"), 0, 2 * HOUR_MS);
+    silence(&mut leader, true, Some(5));
+    silence(&mut leader, false, None);
+    assert_eq!(remaining_hours(&leader), Some(2));
 }
 
 #[test]

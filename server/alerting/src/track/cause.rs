@@ -33,6 +33,23 @@ pub(super) fn has_other_cause(
     !is_supported || (alarm.causes.len() > 1 && unreported_cause(state, alarm).is_some())
 }
 
+/// Whether the incident blames hosts, and the evidence now points only to others.
+pub(super) fn has_other_hosts(
+    state: &ClusterState,
+    incident: &Incident,
+    alarm: &ActiveAlarm,
+) -> bool {
+    let Some(stored) = state.incident_cause(incident.id) else {
+        return false;
+    };
+    let is_other_host = |cause: &IncidentCause| {
+        cause.kind == CauseKind::Host && cause.hosts.iter().all(|host| !stored.hosts.contains(host))
+    };
+    stored.kind == CauseKind::Host
+        && !alarm.causes.is_empty()
+        && alarm.causes.iter().all(is_other_host)
+}
+
 /// Of an alarm's causes, a new one goes first, so that it gets its own notification.
 pub(super) fn choose_cause(state: &ClusterState, alarm: &ActiveAlarm) -> Option<IncidentCause> {
     if let Some(cause) = leaders_cause(state, alarm) {

@@ -15,7 +15,7 @@ use krakend_domain::{
 
 use crate::labels::labels_at_opening;
 use crate::{ActiveAlarm, AlarmKind};
-use cause::{choose_cause, has_other_cause};
+use cause::{choose_cause, has_other_cause, has_other_hosts};
 pub(crate) use sustain::sustain;
 
 /// A new leader needs up to ten seconds to receive the other managers' alarms and the nodes' sessions.
@@ -26,6 +26,8 @@ const RECOVERY_DELAY_MS: u64 = 4_000;
 const FLEET_END_DELAY_MS: u64 = 45_000;
 /// Longer than the evidence of a cause takes to fade.
 const CAUSE_CHANGE_DELAY_MS: u64 = 2 * MINUTE_MS;
+/// The same if other hosts explain the failures, and the incident's own no longer do.
+const HOST_CHANGE_DELAY_MS: u64 = 30_000;
 /// Short outages add up to a kind's wait if there are this many within `EPISODE_WINDOW_MS`, as in a
 /// crash loop.
 const MIN_EPISODES: usize = 3;
@@ -179,6 +181,11 @@ impl IncidentTracker {
                     || alarm.observation.severity > incident.severity =>
             {
                 true
+            }
+            Some((Difference::OtherCause, lasted_ms))
+                if has_other_hosts(state, incident, alarm) =>
+            {
+                lasted_ms >= HOST_CHANGE_DELAY_MS
             }
             Some((Difference::OtherCause, lasted_ms)) => lasted_ms >= CAUSE_CHANGE_DELAY_MS,
             _ => false,

@@ -1,4 +1,4 @@
-//! Stores incidents and their silences.
+//! Stores incidents.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,14 +6,13 @@ use std::sync::Arc;
 use super::summary::AuditSummary;
 use super::{ApplyTransaction, ClusterState};
 use crate::{
-    CommandError, CommandOutput, DeliveredState, Incident, IncidentAcknowledgement,
-    IncidentCommand, IncidentKey, IncidentObservation, IncidentSilence, IncidentStatus,
-    MAX_INCIDENTS, MAX_OPEN_INCIDENTS, MINUTE_MS, Millis, RIGHTS_LEVEL, RecordKey, format_duration,
+    CommandError, CommandOutput, DeliveredState, Incident, IncidentCommand, IncidentObservation,
+    IncidentSilence, IncidentStatus, MAX_INCIDENTS, MAX_OPEN_INCIDENTS, MINUTE_MS, Millis,
+    RecordKey, format_duration,
 };
 
 /// An incident that opens within this time after the previous one with its key is a recurrence.
 const RECURRENCE_WINDOW_MS: u64 = 30 * MINUTE_MS;
-const MAX_SILENCES: usize = 1_000;
 
 impl ClusterState {
     /// All retained incidents, newest first.
@@ -107,63 +106,13 @@ impl ApplyTransaction<'_> {
                 id,
                 is_acknowledged,
                 by,
-            } => self.set_acknowledged(*id, *is_acknowledged, by),
+            } => self.acknowledge_outage(*id, *is_acknowledged, by),
             IncidentCommand::SetSilence {
                 id,
                 duration_ms,
                 by,
-            } => {
-                let incident = self.state.incident(*id)?;
-                // The incident may have ended, and a more severe one with its key may be silenced already.
-                let current = self.state.silence(incident, now);
-                let silence = duration_ms.map(|ms| IncidentSilence {
-                    max_severity: current.map_or(incident.severity, |it| it.max_severity),
-                    by: by.clone(),
-                    until_ms: now.saturating_add(ms),
-                });
-                self.set_silence(incident.key.clone(), silence)
-            }
+            } => self.silence_incident(*id, *duration_ms, by),
         }
-    }
-
-    fn set_acknowledged(
-        &mut self,
-        id: u64,
-        is_acknowledged: bool,
-        by: &str,
-    ) -> Result<CommandOutput, CommandError> {
-        let incident = self.state.incident(id)?.clone();
-        // An ended incident is history.
-        if !incident.is_open() {
-            return Ok(CommandOutput::Unchanged);
-        }
-        let new = IncidentAcknowledgement {
-            by: by.into(),
-            at_ms: self.now,
-        };
-        let output = self.change_incident(id, |incident| {
-            incident.acknowledgement =
-                is_acknowledged.then(|| incident.acknowledgement.take().unwrap_or(new));
-        })?;
-        let fleet = incident.key.fleet.as_ref();
-        let is_member = fleet.is_some_and(|fleet| self.submitter(fleet).has_grant);
-        if is_acknowledged && is_member && self.state.meta.feature_level >= RIGHTS_LEVEL {
-            if incident.acknowledgement.is_none() {
-                self.state.team_acknowledgements.insert(id, ());
-                self.mark_changed(RecordKey::TeamAcknowledgement(id));
-            }
-        } else if self.remove_team_acknowledgement(id) {
-            return Ok(CommandOutput::Done);
-        }
-        Ok(output)
-    }
-
-    fn remove_team_acknowledgement(&mut self, id: u64) -> bool {
-        let existed = self.state.team_acknowledgements.remove(&id).is_some();
-        if existed {
-            self.mark_changed(RecordKey::TeamAcknowledgement(id));
-        }
-        existed
     }
 
     pub(super) fn observe_incident(&mut self, observation: &IncidentObservation) -> CommandOutput {
@@ -265,36 +214,5 @@ impl ApplyTransaction<'_> {
         self.mark_changed(RecordKey::Incident(incident.id));
         self.state.incidents.insert(incident.id, Arc::new(incident));
         CommandOutput::Done
-    }
-
-    fn set_silence(
-        &mut self,
-        key: IncidentKey,
-        silence: Option<IncidentSilence>,
-    ) -> Result<CommandOutput, CommandError> {
-        if self
-            .state
-            .silences
-            .get(&key)
-            .filter(|it| self.now < it.until_ms)
-            == silence.as_ref()
-        {
-            return Ok(CommandOutput::Unchanged);
-        }
-        let mut silences = self.state.silences.clone();
-        silences = silences
-            .into_iter()
-            .filter(|(other, it)| *other != key && self.now < it.until_ms)
-            .collect();
-        silences.extend(silence.map(|it| (key, it)));
-        if silences.len() > MAX_SILENCES {
-            return Err(CommandError::TooMany {
-                resource: "silences".into(),
-                limit: MAX_SILENCES as u64,
-            });
-        }
-        self.state.silences = silences;
-        self.mark_changed(RecordKey::Silences);
-        Ok(CommandOutput::Done)
     }
 }

@@ -1,9 +1,9 @@
 //! Validates the labels of objectives, and those that destinations and silences match.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use krakend_alerting::{AlarmKind, BUILT_IN_LABELS, host_name};
-use krakend_domain::{EndpointPattern, IncidentLabels, LabelMatchers};
+use krakend_domain::{ClusterState, EndpointPattern, IncidentLabels, LabelMatchers};
 
 const MAX_LABELS: usize = 20;
 const MAX_NAME_BYTES: usize = 63;
@@ -24,7 +24,7 @@ pub enum InvalidLabelError {
     #[error("incidents get the label `{0}` by themselves: choose another name")]
     BuiltIn(String),
     #[error(
-        "incidents have no label `{0}`: use kind, fleet, endpoint, host, node, manager, cause, objective, or an objective's own"
+        "incidents have no label `{0}`: use kind, fleet, endpoint, host, node, manager, cause, team, objective, or an objective's own"
     )]
     NeverSet(String),
     #[error(
@@ -101,6 +101,34 @@ pub fn parse_matchers(
     Ok(LabelMatchers(labels))
 }
 
+/// Rejects a label that neither the product nor an objective sets, which is a typing error.
+pub fn ensure_known(
+    state: &ClusterState,
+    matchers: &LabelMatchers,
+) -> Result<(), InvalidLabelError> {
+    let of_objectives = state
+        .fleets()
+        .flat_map(|fleet| state.objectives(&fleet.name))
+        .map(|(_, objective)| &objective.labels);
+    let of_incidents = state
+        .open_incidents()
+        .filter_map(|incident| state.incident_details(incident.id))
+        .map(|details| &details.labels);
+    let mut known = BTreeSet::from(BUILT_IN_LABELS);
+    known.insert("team");
+    for labels in of_objectives.chain(of_incidents) {
+        known.extend(labels.keys().map(String::as_str));
+    }
+    match matchers
+        .0
+        .keys()
+        .find(|name| !known.contains(name.as_str()))
+    {
+        Some(name) => Err(InvalidLabelError::NeverSet(name.clone())),
+        None => Ok(()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -140,5 +168,14 @@ mod tests {
             );
         }
         assert!(parse_labels(labels("fleet", "other")).is_err());
+    }
+
+    #[test]
+    fn a_silence_s_mistyped_label_is_rejected() {
+        let state = ClusterState::default();
+        for (name, is_known) in [("host", true), ("team", true), ("hots", false)] {
+            let matchers = LabelMatchers(labels(name, "a"));
+            assert_eq!(ensure_known(&state, &matchers).is_ok(), is_known, "{name}");
+        }
     }
 }

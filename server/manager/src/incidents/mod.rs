@@ -74,10 +74,7 @@ impl<'a> IncidentView<'a> {
     }
 
     pub fn to_api(&self, stored: &Incident) -> api::Incident {
-        let alarm = self
-            .alarms
-            .iter()
-            .find(|alarm| stored.is_open() && alarm.observation.key == stored.key);
+        let alarm = self.alarm_of(stored);
         let observation = alarm.map(ActiveAlarm::to_observation);
         let observation = observation.as_ref();
         let updated = observation.and_then(|observation| stored.updated(observation));
@@ -134,6 +131,12 @@ impl<'a> IncidentView<'a> {
         presented
     }
 
+    fn alarm_of(&self, incident: &Incident) -> Option<&ActiveAlarm> {
+        self.alarms
+            .iter()
+            .find(|alarm| incident.is_open() && alarm.observation.key == incident.key)
+    }
+
     fn group_of(&self, incident: &Incident) -> Option<&IncidentGroup> {
         self.state.incident_cause(incident.id)?;
         let groups = self.groups.get_or_init(|| IncidentGroup::all(self.state));
@@ -141,11 +144,15 @@ impl<'a> IncidentView<'a> {
     }
 
     pub fn to_api_group(&self, group: &IncidentGroup) -> api::IncidentGroup {
+        let lead = group.lead();
+        let current = self
+            .alarm_of(lead)
+            .and_then(|alarm| alarm.observation.value);
         api::IncidentGroup {
             id: group.id,
-            title: group.title(self.state),
+            title: group.title_with(self.state, current.or(lead.worst)),
             size: group.members.len() as u32,
-            lead: group.lead().id,
+            lead: lead.id,
         }
     }
 

@@ -35,6 +35,8 @@ pub enum OutageKind {
     Flapping,
     /// Soon after maintenance, a fifth of the requests fail, which only an objective notices.
     AfterMaintenance,
+    /// A minute after its backend has recovered, a version gives an endpoint a wrong URL pattern.
+    VersionAfterOutage,
 }
 
 /// The share of an endpoint's requests that an outage affects.
@@ -72,7 +74,7 @@ pub struct Outage {
 }
 
 impl OutageKind {
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::DeadHost,
         Self::HangingHost,
         Self::FailingHost,
@@ -85,6 +87,7 @@ impl OutageKind {
         Self::TwoCauses,
         Self::Flapping,
         Self::AfterMaintenance,
+        Self::VersionAfterOutage,
     ];
 
     pub fn extents(self) -> &'static [Extent] {
@@ -198,6 +201,13 @@ impl Outage {
                 self.repeat_fault(endpoint, BackendFault::Refused, down_ms, 2 * MINUTE_MS)
             }
             OutageKind::AfterMaintenance => self.fail_after_maintenance(endpoint),
+            OutageKind::VersionAfterOutage => {
+                let service = self.fleet.endpoints[endpoint].services[0];
+                let period = start_ms - 15 * MINUTE_MS..start_ms - MINUTE_MS;
+                let [_, outage] = maintenance(&self.fleet, service, period);
+                self.episodes.push(outage);
+                self.publish_fault(endpoint, start_ms, RejectionReason::WrongPattern)
+            }
             OutageKind::DeadKeyServer => self.stop_key_server(endpoint, start_ms),
             OutageKind::ExpiredCertificate => {
                 let share = self.share();
