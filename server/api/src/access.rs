@@ -145,14 +145,20 @@ pub struct NewApiKey {
     pub api_key: ApiKey,
     /// Pass it to `access-status`.
     pub revision: u64,
+    /// What deserves a look, such as a role that no endpoint accepts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The revision of a fleet's keys and revocations that has a change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct AccessRevision {
     /// Pass it to `access-status`.
     pub revision: u64,
+    /// What deserves a look, such as a role that no endpoint accepts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// Body of `POST /v1/fleets/{fleet}/revocations`.

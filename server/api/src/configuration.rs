@@ -195,7 +195,7 @@ pub struct ConfigurationDiff {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub to_fleet: Option<String>,
-    /// One sentence for each part of the document that was not compared as it is written.
+    /// One sentence for each part of the document that was not compared as it is written, and for the teams that going back reverts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }

@@ -118,7 +118,7 @@ pub struct DeclarableChange {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Consequence {
-    /// `lost-protection`, `lost-input` or `new-host`. Later releases may add kinds.
+    /// `lost-protection`, `lost-access`, `lost-input` or `new-host`. Later releases may add kinds.
     pub kind: String,
     /// Such as `GET /reviews stops forwarding "page", which 62 % of its requests carry`.
     pub description: String,

@@ -132,7 +132,7 @@ pub use request_sample::{
 };
 pub use restore::{RestoreReview, RestoredCredential, RevertedNode};
 pub use rights::{HeldPermission, Permission, ScopedGrant};
-pub use rollout::{NodeRollout, NodeRolloutState, Rollout, RolloutState};
+pub use rollout::{NodeRollout, NodeRolloutState, Rollout, RolloutOutcome, RolloutState};
 pub use secret::{ManagerSecrets, Secret, SecretInUse, SecretStatus};
 pub use session::{Grant, LoginRequest, Role, Session};
 pub use sign_in::{

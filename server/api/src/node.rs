@@ -146,7 +146,7 @@ pub struct Node {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct NodeCondition {
-    /// `no-session`, `version-behind`, `access-behind` or `not-accepting`. Later releases may add others.
+    /// `no-session`, `version-behind`, `access-behind`, `not-accepting` or `clock-off`. Later releases may add others.
     pub kind: String,
     pub since: String,
     /// What it means, in words.

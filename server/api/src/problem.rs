@@ -21,6 +21,10 @@ pub struct Problem {
     pub status: u16,
     /// What, where, and what to do.
     pub detail: String,
+    /// Only what and where, if `detail` advises the command line.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub cause: Option<String>,
     /// True when the write may have happened: read before you repeat it, or repeat it with the same Idempotency-Key.
     #[serde(default)]
     #[cfg_attr(feature = "openapi", schema(required))]

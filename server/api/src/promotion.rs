@@ -155,6 +155,9 @@ pub struct ServingSource {
     pub verification: Verification,
     /// The fleet that it came from, if that has since rolled it back.
     pub rolled_back_in: Option<String>,
+    /// The fleet's variables that have changed since it was published. It serves their old values.
+    #[serde(default)]
+    pub outdated_variables: Vec<String>,
 }
 
 impl ServingSource {

@@ -12,8 +12,11 @@ pub struct Rollout {
     pub version: u64,
     pub digest: String,
     pub state: RolloutState,
+    /// How the version has fared; null while `state` is `in_progress`.
+    #[serde(default)]
+    pub outcome: Option<RolloutOutcome>,
     pub published_at: String,
-    /// The version that replaced this one; nodes that apply it count as done.
+    /// The fleet's newest version, if that is a later one. Nodes that serve a version which builds on this one count as done.
     pub superseded_by: Option<u64>,
     pub progress: RolloutProgress,
     /// Nodes that are active, unreachable or without a seat: refusals first, then those that are awaited.
@@ -37,12 +40,37 @@ pub struct Rollout {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum RolloutState {
-    /// All nodes have applied it; also where the fleet has none.
+    /// All nodes have applied it.
     Complete,
-    /// Some nodes are awaited, or a staged rollout is under way.
+    /// Some nodes are awaited, the fleet has none yet, or a staged rollout is under way.
     InProgress,
-    /// Nobody is awaited any more, and some have refused it; or its staged rollout failed.
+    /// The fleet does not serve it, or not on every node. `outcome` has the reason.
     Refused,
+}
+
+/// The end of a wait for a version, as in the exit codes of `config wait`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum RolloutOutcome {
+    /// Every node serves it, or a later version that builds on it.
+    Served,
+    /// Nodes have refused it, or its staged rollout failed.
+    Failed,
+    /// Another version or a rollback has taken its place. Do not react with a rollback.
+    Superseded,
+}
+
+impl Rollout {
+    /// Sets `outcome`, and the `state` that follows from it.
+    pub fn set_outcome(&mut self, outcome: Option<RolloutOutcome>) {
+        self.outcome = outcome;
+        self.state = match outcome {
+            None => RolloutState::InProgress,
+            Some(RolloutOutcome::Served) => RolloutState::Complete,
+            Some(RolloutOutcome::Failed | RolloutOutcome::Superseded) => RolloutState::Refused,
+        };
+    }
 }
 
 /// One node in a rollout.

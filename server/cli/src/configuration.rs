@@ -50,7 +50,6 @@ use default_version::number_or_newest;
 use publish::print_report;
 use publish_command::PublishArgs;
 
-pub use default_version::number_or_serving;
 pub use diff_text::{change_heading, consequence_lines, format_counts};
 pub use export_base::{ExportBase, ExportedFile};
 pub use publish::{PostPublishArgs, VersionChanges};

@@ -31,7 +31,7 @@ pub enum IncidentsCommand {
         /// Incident number, as shown by `incidents`
         id: u64,
     },
-    /// Record that you are working on an incident
+    /// Record that you are working on an incident, and on all others with its cause
     Acknowledge {
         /// Incident number, as shown by `incidents`
         id: u64,
@@ -114,7 +114,7 @@ impl IncidentsCommand {
         }
         if let Some(silence) = incident.silence.filter(|_| resource == "silence") {
             krakend_log::print_stderr!(
-                "warning: silence {silence} covers the incident's labels; `silences end {silence}` ends it"
+                "warning: the wider silence {silence} still covers the incident; `silences end {silence}` ends it"
             );
         }
         output.print(&incident, |incident| {

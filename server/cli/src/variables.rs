@@ -42,7 +42,7 @@ impl VariablesArgs {
             .await?;
             if output == OutputFormat::Table {
                 print_stderr!(
-                    "what serves stays as it is: each owner gets these values with its next publication or promotion"
+                    "what serves stays as it is: each owner gets these values with its next publication or promotion, and `config sources` shows who has old ones"
                 );
             }
         }

@@ -15,9 +15,10 @@ pub const INCIDENT_LEVEL: u32 = 12;
 pub const MAX_OPEN_INCIDENTS: usize = 1_000;
 /// Beyond this number of incidents, the oldest one that has ended is pruned.
 pub const MAX_INCIDENTS: usize = 3_000;
-// The kinds that the judge of rollouts looks for. `krakend_alerting::AlarmKind` has all.
+// The kinds that the judge of rollouts and promotion rules look for. `krakend_alerting::AlarmKind` has all.
 pub const REQUESTS_REFUSED_KIND: &str = "requests-refused";
 pub const GATEWAY_CERTIFICATE_KIND: &str = "gateway-certificate-expiring";
+pub const ENDPOINTS_GONE_KIND: &str = "endpoints-gone";
 pub const TRAFFIC_FALLEN_KIND: &str = "traffic-fallen";
 
 /// The order of the variants is both their rank and the stored format.

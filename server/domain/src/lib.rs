@@ -102,10 +102,10 @@ pub use identity::{
 };
 pub use ids::{Digest, DigestError, FleetName, FleetNameError, ManagerId, NodeId, TokenId};
 pub use incident::{
-    GATEWAY_CERTIFICATE_KIND, INCIDENT_LEVEL, Incident, IncidentAcknowledgement, IncidentCommand,
-    IncidentKey, IncidentObservation, IncidentSeverity, IncidentSilence, IncidentStatus,
-    IncidentSubject, IncidentValue, MAX_INCIDENTS, MAX_OPEN_INCIDENTS, REQUESTS_REFUSED_KIND,
-    TRAFFIC_FALLEN_KIND,
+    ENDPOINTS_GONE_KIND, GATEWAY_CERTIFICATE_KIND, INCIDENT_LEVEL, Incident,
+    IncidentAcknowledgement, IncidentCommand, IncidentKey, IncidentObservation, IncidentSeverity,
+    IncidentSilence, IncidentStatus, IncidentSubject, IncidentValue, MAX_INCIDENTS,
+    MAX_OPEN_INCIDENTS, REQUESTS_REFUSED_KIND, TRAFFIC_FALLEN_KIND,
 };
 pub use input_usage::{
     CountedEndpoint, EndpointRoute, InputReport, InputUsage, NameUsage, USAGE_LEVEL,
@@ -172,12 +172,12 @@ pub use secret::{
     voters_without,
 };
 pub use series::{
-    CompactSample, DAY_MS, DEFAULT_STATISTICS_BYTES, ErrorStatusCount, HOUR_MS, LiveSample,
-    LiveSeries, LiveStatisticsSnapshot, MAX_WINDOW_SERIES, MIN_STATISTICS_BYTES, MINUTE_MS,
-    MergedSeries, NO_ROUTE, NodeRow, OTHER_SERIES, PackedSeries, PackedWindow, ProcessUsage,
-    QueryError, RowSortOrder, SeriesKind, SeriesMeta, StatisticsQuery, StatisticsResult,
-    TieredWindowKey, TimeSeriesRow, TimeStepTotals, TotalsRow, WindowHeader, WindowTier,
-    align_down, plan_step, query_statistics,
+    BackendFilter, CompactSample, DAY_MS, DEFAULT_STATISTICS_BYTES, ErrorStatusCount, HOUR_MS,
+    LiveSample, LiveSeries, LiveStatisticsSnapshot, MAX_WINDOW_SERIES, MIN_STATISTICS_BYTES,
+    MINUTE_MS, MergedSeries, NO_ROUTE, NodeRow, OTHER_SERIES, PackedSeries, PackedWindow,
+    ProcessUsage, QueryError, RowSortOrder, SeriesKind, SeriesMeta, StatisticsQuery,
+    StatisticsResult, TieredWindowKey, TimeSeriesRow, TimeStepTotals, TotalsRow, WindowHeader,
+    WindowTier, align_down, plan_step, query_statistics,
 };
 pub use serving::{SERVING_LEVEL, VersionHistory, VersionStatus};
 pub use sketch::{EncodedSketch, LatencySketch};

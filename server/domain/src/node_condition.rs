@@ -8,7 +8,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::table::FirstFormat;
-use crate::{ClusterState, Command, Millis, NodeCapability, NodeId, NodeRecord, NodeState};
+use crate::{
+    ClusterState, Command, HOUR_MS, MINUTE_MS, Millis, NodeCapability, NodeId, NodeRecord,
+    NodeState, SAFE_DEFAULTS_LEVEL, format_duration,
+};
 
 /// The feature level from which conditions are stored.
 pub const CONDITION_LEVEL: u32 = 14;
@@ -16,6 +19,8 @@ pub const CONDITION_LEVEL: u32 = 14;
 pub const CONDITION_DELAY: Duration = Duration::from_secs(15);
 /// A change of the access list is overdue at this age. Under constant changes, a healthy node always lacks the newest ones.
 const ACCESS_TRANSIT_MS: u64 = 3_000;
+/// A heartbeat's time in transit is part of a clock's offset, and is far below this.
+const MAX_CLOCK_OFFSET_MS: u64 = 30_000;
 /// Bounds the size of one log entry. The other nodes follow in the next.
 const MAX_NODES_PER_COMMAND: usize = 1_000;
 
@@ -30,12 +35,14 @@ pub enum NodeConditionKind {
     AccessBehind,
     /// The node's gateway cannot accept connections.
     NotAccepting,
+    /// The node's clock differs from the leader's. From feature level 15 on.
+    ClockOff,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeCondition {
     pub since_ms: Millis,
-    /// The node's own error message, if it has one.
+    /// The node's own error message, or the extent of its fault.
     pub error: String,
 }
 
@@ -61,6 +68,8 @@ pub struct NodeObservation {
 pub struct SessionObservation {
     pub relayed_by: Option<String>,
     pub accept_error: Option<String>,
+    /// How far the node's clock is ahead of the leader's.
+    pub clock_offset_ms: i64,
 }
 
 /// A sign of a fault, which becomes a condition if it lasts.
@@ -85,13 +94,6 @@ pub struct ConditionPlanner {
 }
 
 impl NodeConditionKind {
-    pub const ALL: [Self; 4] = [
-        Self::NoSession,
-        Self::VersionBehind,
-        Self::AccessBehind,
-        Self::NotAccepting,
-    ];
-
     /// The stable name in the API.
     pub fn name(self) -> &'static str {
         match self {
@@ -99,13 +101,16 @@ impl NodeConditionKind {
             Self::VersionBehind => "version-behind",
             Self::AccessBehind => "access-behind",
             Self::NotAccepting => "not-accepting",
+            Self::ClockOff => "clock-off",
         }
     }
 
     fn delay(self) -> Duration {
         match self {
             Self::NotAccepting => Duration::ZERO,
-            Self::NoSession | Self::VersionBehind | Self::AccessBehind => CONDITION_DELAY,
+            Self::NoSession | Self::VersionBehind | Self::AccessBehind | Self::ClockOff => {
+                CONDITION_DELAY
+            }
         }
     }
 }
@@ -210,7 +215,41 @@ fn find_symptoms(
             ..symptom(NodeConditionKind::NotAccepting, None)
         });
     }
+    if let Some(offset) = clock_offset(state, observed, stored) {
+        symptoms.push(Symptom {
+            error: offset,
+            ..symptom(NodeConditionKind::ClockOff, None)
+        });
+    }
     symptoms
+}
+
+/// Such as `2 d behind`, if the node's clock is wrong. It is rounded, so that it rarely changes.
+fn clock_offset(
+    state: &ClusterState,
+    observed: &NodeObservation,
+    stored: &NodeConditions,
+) -> Option<String> {
+    let Some(session) = &observed.session else {
+        let raised = stored.raised.get(&NodeConditionKind::ClockOff)?;
+        return Some(raised.error.clone());
+    };
+    let distance_ms = session.clock_offset_ms.unsigned_abs();
+    if distance_ms <= MAX_CLOCK_OFFSET_MS || state.meta().feature_level < SAFE_DEFAULTS_LEVEL {
+        return None;
+    }
+    let unit_ms = if distance_ms < HOUR_MS {
+        MINUTE_MS
+    } else {
+        HOUR_MS
+    };
+    let distance = format_duration((distance_ms + unit_ms / 2) / unit_ms * unit_ms);
+    let direction = if session.clock_offset_ms < 0 {
+        "behind"
+    } else {
+        "ahead"
+    };
+    Some(format!("{distance} {direction}"))
 }
 
 fn is_access_behind(

@@ -305,3 +305,23 @@ fn other_role(role: JoinRole) -> JoinRole {
         JoinRole::Manager => JoinRole::Node,
     }
 }
+
+impl CommandError {
+    /// The message without its advice, if that is for the command line.
+    pub fn cause(&self) -> Option<String> {
+        Some(match self {
+            Self::FailedContent {
+                version, reason, ..
+            } => {
+                format!("this content failed as v{version}: {reason}")
+            }
+            Self::BarredContent(earlier) | Self::BarredVersion(earlier) => {
+                format!("this content was published before, and {earlier}")
+            }
+            Self::Frozen { fleet, by, reason } => {
+                format!("{by} froze fleet {fleet}{}", parenthesized(reason))
+            }
+            _ => return None,
+        })
+    }
+}

@@ -14,6 +14,7 @@ use krakend_gateway::{ConfigReport, Finding, FindingSeverity};
 
 use crate::{ComposeError, Draft, FleetComposer};
 use serving_source::ServingSource;
+pub(crate) use serving_source::split_manifest;
 
 pub struct Promotion {
     pub from: FleetName,
@@ -41,7 +42,7 @@ pub enum PromotionError {
     #[error("a source is promoted to another fleet than its own")]
     SameFleet,
     #[error(
-        "fleet {fleet} has no record of the source that it serves for {owner}: publish it there, without `--if-changed`"
+        "fleet {fleet} has no record of the source that it serves for {owner}: publish it there, even if it is unchanged"
     )]
     UnknownSource { fleet: FleetName, owner: Owner },
     #[error(
@@ -68,9 +69,7 @@ pub enum PromotionError {
     InheritedEndpoints { from: FleetName, endpoints: String },
     #[error("fleet {0} serves another source by now, so nothing was promoted")]
     OtherSource(FleetName),
-    #[error(
-        "{names}: set in fleet {from}, but not in {fleet}. Run `fleets variables --fleet {fleet} NAME=VALUE`, or pass `--var NAME=VALUE`"
-    )]
+    #[error("{names}: set in fleet {from}, but not in {fleet}. Add them to its variables")]
     MissingValues {
         from: FleetName,
         fleet: FleetName,
@@ -175,7 +174,12 @@ impl Promotion {
             });
         }
         if request.message.is_empty() {
-            let change = state.serving_change(&self.from, request.kind.owner());
+            // The serving change may be an undo, whose message says nothing about the source.
+            let mut changes = state.changes_of(&self.from, request.kind.owner());
+            let change = changes.find(|change| {
+                !change.request.kind.is_rollback()
+                    && change.request.digests.source == request.digests.source
+            });
             request.message =
                 change.map_or_else(String::new, |change| change.request.message.clone());
         }

@@ -149,7 +149,8 @@ pub async fn check<C: AdmissionContext>(
             CommandError::UnprovenSource { .. } => "unproven-source",
             _ => "refused-for-now",
         };
-        let message = format!("publishing it with the same options will be refused: {refusal}");
+        let cause = CommandError::cause(refusal).unwrap_or_else(|| refusal.to_string());
+        let message = format!("publishing it with the same options will be refused: {cause}");
         let finding = Finding::new(FindingSeverity::Warning, code, String::new(), message);
         warnings.prepend(ConfigReport::from_finding(finding));
     }

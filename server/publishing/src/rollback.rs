@@ -254,7 +254,7 @@ async fn prepare_restore<C: AdmissionContext>(
 }
 
 /// Names the teams whose endpoints change if the fleet returns to this version.
-fn team_warnings(composer: &FleetComposer, number: u64) -> ConfigReport {
+pub fn team_warnings(composer: &FleetComposer, number: u64) -> ConfigReport {
     let notified = composer.state.teams_reverted_by(&composer.fleet, number);
     // A version that cannot be split must not prevent its rollback.
     let mut adopters = composer.teams_differing_in(number).unwrap_or_default();

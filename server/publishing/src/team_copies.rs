@@ -59,7 +59,7 @@ impl FleetComposer {
             let key = endpoint_key(edit.endpoint);
             let index = keys.iter().position(|other| *other == key);
             let message = format!(
-                "{} belongs to team {team}, so your edit would have no effect: remove it here, and publish the edit with `--team {team}`",
+                "{} belongs to team {team}, so your edit would have no effect: remove it here, and publish the edit for that team",
                 route(edit.endpoint),
                 team = edit.team
             );

@@ -6,6 +6,7 @@ use krakend_domain::{Digest, TeamContent, UploadChunk};
 use krakend_gateway::{ConfigReport, Finding, FindingSeverity};
 use krakend_routing::dead_ends;
 use krakend_teams::{Composition, TeamEndpoints, Violation, read_submitted};
+use serde_json::value::RawValue;
 
 use super::{
     AdmissionContext, AdmissionError, PublishError,
@@ -38,6 +39,14 @@ impl TeamDraft {
         team: &str,
         submitted: &Bytes,
     ) -> Result<Self, PublishError<C::Error>> {
+        if serde_json::from_slice::<&RawValue>(
+            submitted.strip_prefix(b"\xef\xbb\xbf").unwrap_or(submitted),
+        )
+        .is_err()
+        {
+            // The check of whole documents locates and explains a syntax error.
+            validate_document(context, &composer.fleet, submitted).await?;
+        }
         let composer = composer.clone();
         let team = team.to_owned();
         let submitted = submitted.clone();

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use krakend_bundle::{
-    BundleManifest, FileRef, MANIFEST_KEY, escape_literal, for_each_file, for_each_fillable,
-    references_in,
+    BundleManifest, FileRef, escape_literal, for_each_file, for_each_fillable, references_in,
 };
 use krakend_document::{backends, endpoint_key, is_same_value, member};
 use krakend_domain::backend_key;
@@ -70,15 +69,6 @@ impl TeamEndpoints {
                     is_same_value(&self.endpoints[*index], &other.endpoints[*other_index])
                 })
             })
-    }
-
-    /// The document that gives these endpoints when the team publishes it.
-    pub fn to_document(&self) -> Value {
-        let mut document = serde_json::json!({ "endpoints": self.endpoints });
-        if let Some(variables) = &self.manifest.variables {
-            document[MANIFEST_KEY] = serde_json::json!({ "variables": variables });
-        }
-        document
     }
 
     pub fn backend_keys(&self) -> BTreeSet<String> {

@@ -23,4 +23,4 @@ pub use definition::{TeamDefinitionError, is_team_name, normalize_team};
 pub use endpoints::TeamEndpoints;
 pub use grant::{GrantChecker, Violation};
 pub use required::bypassed_routes;
-pub use submitted::read_submitted;
+pub use submitted::{read_submitted, with_variables};

@@ -58,6 +58,13 @@ pub fn read_submitted(
     })
 }
 
+/// One endpoint as [`read_submitted`] fills it in.
+pub fn with_variables(endpoint: &Value, values: &BTreeMap<String, String>) -> Value {
+    let mut list = Value::Array(vec![endpoint.clone()]);
+    fill_in_variables(&mut list, values, &mut Vec::new());
+    list[0].take()
+}
+
 fn check_root(root: &Value, serving: &Composition) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (key, value) in root.as_object().into_iter().flatten() {
@@ -93,7 +100,7 @@ fn fill_in_variables(
                 (ReferenceKind::Secret, _) => return None,
                 (ReferenceKind::Text, Some(value)) => return Some(value.into()),
                 (ReferenceKind::Text, None) => format!(
-                    "{reference} has no value, and a team reads no variables of the nodes: pass --var {name}=VALUE"
+                    "{reference} has no value, and a team reads no variables of the nodes: add {name} to the fleet's variables"
                 ),
                 (ReferenceKind::Json, _) => {
                     format!("{reference} could bring any setting: write the value out")

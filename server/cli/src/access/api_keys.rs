@@ -225,10 +225,19 @@ impl ApiKeysCommand {
         if let Some(expires_at) = &new.api_key.expires_at {
             krakend_log::print_stderr!("the key expires at {expires_at}");
         }
+        print_warnings(&new.warnings, output);
         krakend_settings::restrict_stdout_permissions();
         change
             .finish((client, output), &new, new.revision, new.key.clone())
             .await
+    }
+}
+
+fn print_warnings(warnings: &[String], output: OutputFormat) {
+    if output == OutputFormat::Table {
+        for warning in warnings {
+            krakend_log::print_stderr!("warning: {warning}");
+        }
     }
 }
 
@@ -256,6 +265,7 @@ async fn set_roles(
         )
     };
     let changed: api::AccessRevision = change.send(client, request).await?;
+    print_warnings(&changed.warnings, output);
     change
         .finish((client, output), &changed, changed.revision, text)
         .await

@@ -3,7 +3,7 @@
 use std::{
     fs::OpenOptions,
     io::{self, Write as _},
-    os::unix::fs::OpenOptionsExt as _,
+    os::unix::fs::{FileExt as _, OpenOptionsExt as _},
     path::{self, Path, PathBuf},
 };
 
@@ -109,14 +109,42 @@ fn to_lines(feed: &api::AuditFeed) -> anyhow::Result<Vec<u8>> {
     Ok(lines)
 }
 
-/// Opens the file for each page, so that it can be rotated.
+/// Opens the file for each page, so that it can be rotated. A page is written whole or not at all.
 fn append_durably(path: &Path, lines: &[u8]) -> anyhow::Result<()> {
     let mut file = OpenOptions::new()
+        .read(true)
         .append(true)
         .create(true)
         .mode(0o600)
         .open(path)?;
-    file.write_all(lines)?;
-    file.sync_all()?;
+    let length = file.metadata()?.len();
+    // A crash may have left half a line, which the next record must not continue.
+    let mut last = *b"\n";
+    if length > 0 {
+        file.read_exact_at(&mut last, length - 1)?;
+    }
+    let separator: &[u8] = if last == *b"\n" { b"" } else { b"\n" };
+    let written = file.write_all(&[separator, lines].concat());
+    if let Err(error) = written.and_then(|()| file.sync_all()) {
+        // The write's error is the one to report.
+        file.set_len(length).ok();
+        return Err(error.into());
+    }
     Ok(sync_parent(&path::absolute(path)?)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_does_not_continue_the_half_line_of_a_crash() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("audit.jsonl");
+        std::fs::write(&path, "{}\n{\"seq").unwrap();
+        append_durably(&path, b"{\"seq\":2}\n").unwrap();
+        append_durably(&path, b"{\"seq\":3}\n").unwrap();
+        let text = std::fs::read_to_string(&path).unwrap();
+        assert_eq!(text, "{}\n{\"seq\n{\"seq\":2}\n{\"seq\":3}\n");
+    }
 }

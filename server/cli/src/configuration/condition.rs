@@ -230,7 +230,7 @@ impl EarlierVersion {
 }
 
 /// Whether the version was undone by `config rollback`. A staged rollout that rolled back reports that outcome itself.
-pub(super) fn was_rolled_back_by_hand(version: &api::VersionSummary) -> bool {
+fn was_rolled_back_by_hand(version: &api::VersionSummary) -> bool {
     version.status == Some(api::VersionStatus::RolledBack)
         && version
             .rollout_phase

@@ -58,10 +58,14 @@ fn format_overview(overview: &api::SourceOverview) -> String {
 }
 
 fn format_serving(serving: &api::ServingSource) -> String {
-    match &serving.rolled_back_in {
-        Some(fleet) => format!("{} (rolled back in {fleet})", serving.label()),
-        None => serving.label(),
+    let mut text = serving.label();
+    if let Some(fleet) = &serving.rolled_back_in {
+        text += &format!(" (rolled back in {fleet})");
     }
+    if !serving.outdated_variables.is_empty() {
+        text += &format!(" (old {})", serving.outdated_variables.join(", "));
+    }
+    text
 }
 
 fn format_pending(change: &api::Change) -> String {

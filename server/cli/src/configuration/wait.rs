@@ -4,7 +4,6 @@ use std::{collections::BTreeSet, time::Duration};
 
 use krakend_api as api;
 
-use super::condition::was_rolled_back_by_hand;
 use crate::{
     api_path::percent_encode,
     client::ApiClient,
@@ -61,7 +60,7 @@ async fn final_verdict(
 ) -> anyhow::Result<anyhow::Result<String>> {
     let Some(id) = staged_id(rollout) else {
         warn_about_uncounted_nodes(rollout, output);
-        if was_rolled_back(client, rollout).await {
+        if rollout.outcome == Some(api::RolloutOutcome::Superseded) {
             // Exit as superseded rather than refused, because a pipeline would react to a refusal with another rollback.
             let text = format!("v{} was replaced by a rollback", rollout.version);
             return Ok(Err(ExitCodeError::with_code(EXIT_SUPERSEDED, text)));
@@ -84,18 +83,6 @@ async fn final_verdict(
     }
     rollout.staged = Some(last.summary);
     Ok(outcome)
-}
-
-/// Whether a rollback replaced this version. Nodes on a later version count as having this one, which is wrong if the later one
-/// undoes it.
-async fn was_rolled_back(client: &ApiClient, rollout: &api::Rollout) -> bool {
-    if rollout.superseded_by.is_none() {
-        return false;
-    }
-    let (fleet, cursor) = (percent_encode(&rollout.fleet), rollout.version + 1);
-    let path = format!("/v1/fleets/{fleet}/versions?limit=1&cursor={cursor}");
-    let list = client.get::<api::VersionList>(&path).await;
-    list.is_ok_and(|it| it.versions.iter().any(was_rolled_back_by_hand))
 }
 
 /// Aborts the rollout of this version, never another's. Returns how it ended, or `None` if there was nothing to abort.
@@ -233,7 +220,7 @@ fn is_decided(rollout: &api::Rollout) -> bool {
     let progress = &rollout.progress;
     // A manager of release 0.4 names the nodes without a seat, and does not count them.
     let is_everywhere = progress.pending == 0 && rollout.waiting_for_seat.is_empty();
-    progress.refused > 0 || (is_everywhere && progress.total > 0)
+    rollout.outcome.is_some() || progress.refused > 0 || (is_everywhere && progress.total > 0)
 }
 
 fn progress_line(rollout: &api::Rollout) -> String {
@@ -258,6 +245,10 @@ fn verdict(rollout: &api::Rollout, timeout: Duration) -> anyhow::Result<String> 
             "{count} refused v{}; {name} says:\n{reason}",
             rollout.version
         );
+        return Err(ExitCodeError::with_code(EXIT_REFUSED, text));
+    }
+    if rollout.outcome == Some(api::RolloutOutcome::Failed) {
+        let text = format!("the nodes that tried v{} refused it", rollout.version);
         return Err(ExitCodeError::with_code(EXIT_REFUSED, text));
     }
     let line = progress_line(rollout);
@@ -294,7 +285,8 @@ mod tests {
             fleet: "shop".into(),
             version: 5,
             digest: String::new(),
-            state: api::RolloutState::Complete,
+            state: api::RolloutState::InProgress,
+            outcome: None,
             published_at: String::new(),
             superseded_by: None,
             progress: api::RolloutProgress {

@@ -111,7 +111,7 @@ impl TeamClient<'_> {
     }
 
     pub async fn export(self, file: Option<&Path>) -> anyhow::Result<()> {
-        let endpoints: api::TeamEndpoints = self
+        let mut endpoints: api::TeamEndpoints = self
             .client
             .get(&team_path(self.fleet, self.team, "/endpoints"))
             .await?;
@@ -119,6 +119,12 @@ impl TeamClient<'_> {
             krakend_redact::find_placeholders(&endpoints.document).is_empty(),
             "the endpoints contain secrets, which only operators and the team's publishers may export"
         );
+        // Specs and templates are files of this fleet, which one document cannot carry.
+        if let Some(serde_json::Value::Object(manifest)) =
+            endpoints.document.get_mut(krakend_bundle::MANIFEST_KEY)
+        {
+            manifest.retain(|name, _| name == "variables");
+        }
         write_to(file, format!("{:#}\n", endpoints.document).as_bytes())?;
         for violation in &endpoints.violations {
             print_stderr!("outside the grant: {violation}");

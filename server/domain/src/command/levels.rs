@@ -42,6 +42,15 @@ impl Command {
             },
             Self::Team { .. } => crate::TEAM_LEVEL,
             Self::Change { .. } | Self::Promotion { .. } => crate::CHANGE_LEVEL,
+            Self::SetNodeConditions(changes)
+                if changes.iter().any(|(_, conditions)| {
+                    conditions
+                        .raised
+                        .contains_key(&crate::NodeConditionKind::ClockOff)
+                }) =>
+            {
+                crate::SAFE_DEFAULTS_LEVEL
+            }
             Self::SetNodeConditions(_) => crate::CONDITION_LEVEL,
             Self::RecordInputs { .. } | Self::RequireDeclarations { .. } => crate::USAGE_LEVEL,
             Self::Catalog { .. } => crate::CATALOG_LEVEL,

@@ -99,12 +99,7 @@ impl ClusterState {
 
     /// The source of the part that this change has set. An undo has that of the part which it
     /// brought back.
-    pub(crate) fn source_of_part(
-        &self,
-        fleet: &FleetName,
-        owner: &Owner,
-        id: ChangeId,
-    ) -> Option<Digest> {
+    pub fn source_of_part(&self, fleet: &FleetName, owner: &Owner, id: ChangeId) -> Option<Digest> {
         let recorded = self
             .sources_of(fleet, owner)
             .filter(|source| source.change == id);
@@ -182,9 +177,14 @@ impl ClusterState {
         if self.fleet(&rule.from).is_none() {
             return Err(UnprovenSource::NoOrigin);
         }
-        match self.source(&rule.from, owner, digest) {
-            Some(source) if source.has_served() => rule.check(source, self.decision_time(now)),
-            _ => Err(UnprovenSource::NeverServed),
+        let source = self.source(&rule.from, owner, digest);
+        let Some(source) = source.filter(|source| source.has_served()) else {
+            return Err(UnprovenSource::NeverServed);
+        };
+        let verdict = rule.check(source, self.decision_time(now));
+        match self.service_obstacle(&rule.from, source, now) {
+            Some(obstacle) if verdict != Err(UnprovenSource::NotJudged) => Err(obstacle.reason),
+            _ => verdict,
         }
     }
 }

@@ -2,7 +2,9 @@
 //! in, so it is the same in every fleet. Each fleet records how its sources have fared, and a
 //! [`PromotionRule`] makes another fleet depend on that record.
 
+mod formats;
 mod history;
+mod obstacle;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -68,6 +70,16 @@ pub struct SourceRecord {
     pub(crate) earlier_service_ms: Option<Millis>,
     pub verification: Verification,
     pub rolled_back_ms: Option<Millis>,
+    pub(crate) pause: ServicePause,
+}
+
+/// The part of a source's current period of service that proves nothing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ServicePause {
+    /// Set while its clock stands still.
+    pub since_ms: Option<Millis>,
+    /// The length of the pauses that have ended.
+    pub ended_ms: Millis,
 }
 
 /// A team's document as it was submitted.
@@ -107,6 +119,10 @@ pub enum UnprovenSource {
     Replaced { served_ms: Millis },
     #[error("that fleet does not exist: change the rule with `fleets policy`")]
     NoOrigin,
+    #[error("incident {0} blames it there: correct it, or wait for the incident to end")]
+    Blamed(u64),
+    #[error("no node serves it there: start one")]
+    NoNode,
 }
 
 impl PromotionCommand {
@@ -127,11 +143,12 @@ impl SourceRecord {
         self.is_serving() || self.earlier_service_ms.is_some()
     }
 
-    /// The total time for which it has served.
+    /// The total time for which it has served, on a node and without an incident that blames it.
     pub fn served_ms(&self, now: Millis) -> Millis {
-        let current = self
-            .serving_since_ms
-            .map_or(0, |since| now.saturating_sub(since));
+        let until_ms = self.pause.since_ms.unwrap_or(now);
+        let current = self.serving_since_ms.map_or(0, |since_ms| {
+            until_ms.saturating_sub(since_ms + self.pause.ended_ms)
+        });
         self.earlier_service_ms.unwrap_or(0) + current
     }
 }
@@ -168,8 +185,6 @@ impl Record for FleetVariables {
         RecordKey::FleetVariables(fleet.clone())
     }
 }
-
-impl FirstFormat for SourceRecord {}
 
 impl Record for SourceRecord {
     type Id = (Owner, Digest);

@@ -215,7 +215,7 @@ impl ApplyTransaction<'_> {
             AlertingCommand::OpenIncident {
                 observation,
                 details,
-            } => Ok(self.open_incident(observation, details)),
+            } => self.open_incident(observation, details),
             AlertingCommand::SetObjective {
                 fleet,
                 name,
@@ -238,7 +238,7 @@ impl ApplyTransaction<'_> {
         &mut self,
         observation: &IncidentObservation,
         details: &IncidentDetails,
-    ) -> CommandOutput {
+    ) -> Result<CommandOutput, CommandError> {
         let id = self.next_incident_id();
         let cause = details.cause.as_ref();
         let group =
@@ -251,8 +251,9 @@ impl ApplyTransaction<'_> {
             };
             self.state.incident_details.insert(id, Arc::new(details));
             self.mark_changed(RecordKey::IncidentDetails(id));
+            self.inherit_acknowledgement(id)?;
         }
-        output
+        Ok(output)
     }
 
     fn set_objective(
@@ -319,6 +320,7 @@ impl ApplyTransaction<'_> {
             self.state.label_silences.remove(&id);
             self.mark_changed_unique(RecordKey::LabelSilence(id));
         }
+        self.end_replaced_silences(silence)?;
         self.state
             .label_silences
             .insert(self.index, silence.clone());

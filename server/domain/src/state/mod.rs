@@ -28,6 +28,7 @@ mod former_nodes;
 mod forming;
 mod gateway_certificates;
 mod idempotent;
+mod incident_responses;
 mod incidents;
 mod input_usage;
 mod judge;

@@ -202,7 +202,7 @@ pub(super) fn summarize(state: &ClusterState, command: &Command) -> AuditSummary
         }
         Command::RevokeToken { id, .. } => match state.tokens.get(id) {
             Some(token) => AuditSummary::new("revoke-token", token.name.as_str())
-                .with_before(Some(describe_token(token))),
+                .with_before(Some(describe_stored_token(state, token))),
             None => AuditSummary::new("revoke-join-token", id.to_string()),
         },
         Command::CreateJoinToken(record) => {
@@ -456,8 +456,19 @@ fn describe_claims(state: &ClusterState, claims: &LicenseClaims) -> String {
     format!("{level}, {nodes}, until {until}")
 }
 
+/// A token with grants has a role only for the form of its record.
+fn describe_stored_token(state: &ClusterState, token: &TokenRecord) -> String {
+    if state.meta.feature_level < crate::SAFE_DEFAULTS_LEVEL {
+        return describe_token(token);
+    }
+    describe_rights(&state.grants_of(token).to_string(), token)
+}
+
 fn describe_token(token: &TokenRecord) -> String {
-    let role = token.role.name();
+    describe_rights(token.role.name(), token)
+}
+
+fn describe_rights(role: &str, token: &TokenRecord) -> String {
     match token.expires_ms {
         Some(expires) => format!("{role}, until {}", format_date(expires)),
         None => format!("{role}, until revoked"),

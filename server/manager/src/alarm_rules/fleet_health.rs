@@ -12,7 +12,7 @@ use krakend_alerting::{
 };
 use krakend_domain::{ClusterState, FleetName, Millis};
 
-use super::ignored_features::IgnoredFeatureMonitor;
+use super::{ignored_features::IgnoredFeatureMonitor, outdated_variables::OutdatedVariableMonitor};
 use crate::{
     clock,
     endpoints::{CachedConfigurations, EndpointCache},
@@ -40,6 +40,7 @@ pub(super) struct FleetEvaluator {
     pub monitor: TrafficMonitor,
     pub endpoints: EndpointCache,
     ignored_features: IgnoredFeatureMonitor,
+    outdated_variables: OutdatedVariableMonitor,
 }
 
 impl FleetEvaluator {
@@ -72,10 +73,12 @@ impl FleetEvaluator {
             alarms.push(alarm.advice(hint.as_deref().unwrap_or_default()));
         }
         alarms.extend(self.ignored_features.alarms(state, fleet));
+        let mut notices = self.outdated_variables.alarms(state, fleet, now).to_vec();
+        notices.extend(self.monitor.series_limit_notice(fleet, now));
         self.endpoints.evict_idle(started);
         FleetHealth {
             alarms,
-            notices: Vec::from_iter(self.monitor.series_limit_notice(fleet, now)),
+            notices,
             rollback_advice,
             generation: state.newest_generation(fleet),
             evaluated_at: Instant::now(),

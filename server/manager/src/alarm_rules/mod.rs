@@ -14,6 +14,7 @@ pub mod health;
 mod ignored_features;
 mod node_certificates;
 pub mod node_conditions;
+mod outdated_variables;
 mod rollouts;
 mod stale_names;
 

@@ -1,4 +1,4 @@
-//! Reports nodes that may be serving, but lack a session, are behind, or cannot accept connections.
+//! Reports nodes that may be serving, but lack a session, are behind, cannot accept connections, or have a wrong clock.
 
 #[cfg(test)]
 mod tests;
@@ -99,6 +99,7 @@ fn alarm_kind(kind: NodeConditionKind) -> AlarmKind {
         NodeConditionKind::VersionBehind => AlarmKind::NodesVersionBehind,
         NodeConditionKind::AccessBehind => AlarmKind::NodesAccessBehind,
         NodeConditionKind::NotAccepting => AlarmKind::NodesNotAccepting,
+        NodeConditionKind::ClockOff => AlarmKind::NodesClockOff,
     }
 }
 
@@ -111,6 +112,10 @@ fn describe(kind: NodeConditionKind, condition: &NodeCondition) -> String {
         }
         NodeConditionKind::NotAccepting => format!(
             "connections cannot be accepted: {}. These clients get no response, and no statistics or objective counts them",
+            condition.error
+        ),
+        NodeConditionKind::ClockOff => format!(
+            "the clock is about {}, so keys and tokens expire at the wrong time",
             condition.error
         ),
     }
@@ -130,5 +135,6 @@ fn advice(kind: NodeConditionKind) -> &'static str {
         NodeConditionKind::NotAccepting => {
             "; raise the node's limit on open files, or take it out of the load balancer"
         }
+        NodeConditionKind::ClockOff => "; synchronise it with NTP",
     }
 }

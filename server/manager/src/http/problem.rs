@@ -175,7 +175,9 @@ impl From<CommandError> for ApiError {
             }
             _ => (StatusCode::CONFLICT, "rejected"),
         };
-        Self::new(status, kind, rejection.to_string())
+        let mut error = Self::new(status, kind, rejection.to_string());
+        error.0.cause = CommandError::cause(&rejection);
+        error
     }
 }
 

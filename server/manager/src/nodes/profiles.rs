@@ -81,6 +81,17 @@ pub fn accept_error(heartbeat: &Heartbeat) -> Option<String> {
     Some(sanitize(&heartbeat.accept_error, MAX_VALUE_CHARS))
 }
 
+/// How far the node's clock is ahead of this manager's. A node of release 0.4 does not report it.
+pub fn clock_offset_ms(heartbeat: &Heartbeat) -> i64 {
+    if heartbeat.wall_ms == 0 {
+        return 0;
+    }
+    let offset_ms = heartbeat
+        .wall_ms
+        .checked_signed_diff(crate::clock::now_ms());
+    offset_ms.unwrap_or(i64::MAX)
+}
+
 /// Proposes the profile unless it is stored. Called with each heartbeat, because the feature level may be raised meanwhile.
 pub async fn record(context: &NodeServiceContext, node_id: NodeId, profile: &NodeProfile) {
     let is_due = context.group.inspect(|state| {

@@ -27,6 +27,7 @@ pub(super) async fn handle_message(
             guard.set_faults(
                 profiles::stale_names(&heartbeat),
                 profiles::accept_error(&heartbeat),
+                profiles::clock_offset_ms(&heartbeat),
             );
             Ok(())
         }

@@ -349,10 +349,16 @@ impl SessionGuard<'_> {
     }
 
     /// Stores the faults that a heartbeat reports.
-    pub fn set_faults(&self, stale_names: Vec<StaleName>, accept_error: Option<String>) {
+    pub fn set_faults(
+        &self,
+        stale_names: Vec<StaleName>,
+        accept_error: Option<String>,
+        clock_offset_ms: i64,
+    ) {
         self.update(|entry| {
             entry.stale_names = stale_names;
             entry.observation.accept_error = accept_error;
+            entry.observation.clock_offset_ms = clock_offset_ms;
         });
     }
 

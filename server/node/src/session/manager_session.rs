@@ -343,6 +343,7 @@ impl ManagerSession<'_> {
                 let heartbeat = wire::Heartbeat {
                     ready,
                     sent_ms,
+                    wall_ms: crate::clock::wall_ms(),
                     ejected_hosts: ejected_hosts(self.node.runtime.ejected_hosts()),
                     stale_names: stale_names(),
                     accept_error: krakend_gateway::accept_error().unwrap_or_default(),

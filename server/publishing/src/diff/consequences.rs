@@ -5,16 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use krakend_document::{EndpointKey, ProtectionLoss, is_same_value};
 use krakend_domain::{
-    ClusterState, EndpointPattern, ExpectedFinding, FindingKind, FleetName, InputUsage, Millis,
-    SeriesKind, TieredWindowKey, WindowTier,
+    ClusterState, CountedEndpoint, EndpointPattern, ExpectedFinding, FindingKind, FleetName,
+    InputUsage, Millis, SeriesKind, TieredWindowKey, WindowTier,
 };
 use krakend_usage::{CORS_METHOD, CORS_PATH, InputKind, InputName, NameMatch};
 use serde_json::Value;
 
 use super::hosts::{KnownHostSets, host_sets};
 use super::inputs::{CORS_KINDS, ENDPOINT_KINDS, InputChange, forwarded_claim_headers};
+use super::key_access::{Roles, locked_out_keys, narrowed_roles};
 use super::normalized::NormalizedDocument;
 use super::protections::ComparedEndpoints;
+use crate::admission::list_names;
 
 /// Nodes report a known name every ten minutes, so a shorter age says nothing.
 const MIN_SHOWN_AGE_MS: u64 = 20 * 60_000;
@@ -33,6 +35,7 @@ pub struct FleetUsage<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConsequenceKind {
     LostProtection,
+    LostAccess,
     LostInput,
     NewHost,
 }
@@ -49,6 +52,7 @@ impl ConsequenceKind {
     pub fn name(self) -> &'static str {
         match self {
             Self::LostProtection => "lost-protection",
+            Self::LostAccess => "lost-access",
             Self::LostInput => "lost-input",
             Self::NewHost => "new-host",
         }
@@ -108,6 +112,9 @@ pub fn consequences(
         finder.add_protections(&subject, before, after);
         if from.1 == to.1 {
             finder.compare_endpoints(&subject, &from, before, after);
+        }
+        if let Some(roles) = narrowed_roles(before, after) {
+            finder.add_locked_out_keys(&subject, &from, &roles);
         }
     }
     finder.add_new_hosts(old, new);
@@ -183,6 +190,25 @@ impl<'a> ConsequenceFinder<'a> {
                 declaration: subject.declaration(FindingKind::LostProtection),
             });
         }
+    }
+
+    fn add_locked_out_keys(
+        &mut self,
+        subject: &Subject,
+        (path, method): &EndpointKey,
+        roles: &[Roles<'_>; 2],
+    ) {
+        let names = locked_out_keys(self.usage, CountedEndpoint::new(method, path), roles);
+        if names.is_empty() {
+            return;
+        }
+        let count = krakend_format::count(names.len() as u64, "API key");
+        let names = list_names(names.iter().map(String::as_str).collect());
+        self.found.push(Consequence {
+            kind: ConsequenceKind::LostAccess,
+            description: format!("{} locks out {count} in use ({names})", subject.name),
+            declaration: subject.declaration(FindingKind::ClientErrors),
+        });
     }
 
     fn compare_services(&mut self, old: &Value, new: &Value) {

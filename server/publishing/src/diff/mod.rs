@@ -11,6 +11,7 @@ mod files;
 mod hosts;
 mod impact;
 mod inputs;
+mod key_access;
 mod normalized;
 mod protections;
 mod redaction;
@@ -32,6 +33,7 @@ pub use definitions::{
 pub use digests::{DocumentDigests, DocumentPart};
 pub use files::{file_diffs, list_lines};
 pub use impact::impact;
+pub use key_access::unknown_role_warnings;
 pub use normalized::NormalizedDocument;
 pub use protections::protection_changes;
 pub use redaction::{Redaction, redact_secrets};

@@ -9,7 +9,8 @@ use krakend_domain::{Digest, Owner};
 use serde_json::Value;
 
 use super::PromotionError;
-use crate::document::{DocumentError, MAX_UNPACKED_BYTES, parse_text};
+use crate::document::{DocumentError, parse_text};
+use crate::owner_source::unpack;
 use crate::{ComposeError, FleetComposer};
 
 pub struct ServingSource {
@@ -27,14 +28,8 @@ impl ServingSource {
         let FleetComposer { state, fleet } = composer;
         let recorded = state.serving_source(fleet, owner);
         let text = match (owner, recorded.and_then(|source| source.document.as_ref())) {
-            (Owner::Platform, _) => {
-                let whole = composer.document(composer.serving_version())?;
-                composer.without_teams(&whole).unwrap_or(whole)
-            }
-            (Owner::Team(_), Some(stored)) => {
-                zstd::bulk::decompress(&stored.body, MAX_UNPACKED_BYTES)
-                    .map_err(|error| ComposeError::from(DocumentError::Compression(error)))?
-            }
+            (Owner::Platform, _) => composer.platform_source(composer.serving_version())?,
+            (Owner::Team(_), Some(stored)) => unpack(stored).map_err(ComposeError::from)?,
             (Owner::Team(_), None) => {
                 return Err(PromotionError::UnknownSource {
                     fleet: fleet.clone(),
@@ -105,7 +100,7 @@ impl ServingSource {
     }
 }
 
-fn split_manifest(text: &[u8]) -> Result<(Value, BundleManifest), DocumentError> {
+pub fn split_manifest(text: &[u8]) -> Result<(Value, BundleManifest), DocumentError> {
     let mut document = parse_text(text)?;
     let member = document
         .as_object_mut()

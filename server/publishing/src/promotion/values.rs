@@ -38,7 +38,7 @@ impl Promotion {
         let differing = Vec::from_iter(differing.map(|(name, _)| name.as_str()));
         if !differing.is_empty() {
             let message = format!(
-                "fleet {} keeps the values that were last published there with `--var`: {}",
+                "fleet {} keeps the values that were last published there: {}",
                 self.fleet,
                 list_names(differing)
             );

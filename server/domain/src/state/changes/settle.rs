@@ -49,7 +49,29 @@ impl ApplyTransaction<'_> {
                 self.settle_team_publications(&fleet);
             }
         }
+        for fleet in self.fleets_with_new_obstacles() {
+            self.pause_sources(&fleet);
+        }
         self.mark_reverted_sources();
+    }
+
+    /// The fleets in which this entry may have raised or removed an obstacle to a source's proof.
+    fn fleets_with_new_obstacles(&mut self) -> BTreeSet<FleetName> {
+        let keys = self.changed_keys().to_vec();
+        let state = &self.state;
+        let fleets = keys.iter().filter_map(|key| match key {
+            RecordKey::Fleet(fleet) | RecordKey::Rollout(fleet, _) => Some(fleet),
+            RecordKey::Incident(id) => {
+                let incident = state.incident(*id).ok()?;
+                incident.version.and(incident.key.fleet.as_ref())
+            }
+            RecordKey::Node(id) => {
+                let node = state.node(*id)?;
+                (node.state_since_ms == self.now).then_some(&node.fleet)
+            }
+            _ => None,
+        });
+        fleets.cloned().collect()
     }
 
     /// The changes that are rolling out in this rollout.

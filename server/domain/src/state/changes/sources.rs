@@ -3,6 +3,7 @@
 
 use std::cmp::Reverse;
 
+use crate::promotion::ServicePause;
 use crate::state::{ApplyTransaction, ClusterState};
 use crate::{
     Change, ChangeId, ChangeKind, ChangeRequest, ChangeStatus, Digest, FleetName, Owner, PrefixSet,
@@ -88,6 +89,7 @@ impl ClusterState {
             earlier_service_ms: None,
             verification: Verification::default(),
             rolled_back_ms: None,
+            pause: ServicePause::default(),
         })
     }
 
@@ -202,6 +204,29 @@ impl ApplyTransaction<'_> {
         }
     }
 
+    /// Stops the clocks of the serving sources that prove nothing now, and restarts the others.
+    pub(super) fn pause_sources(&mut self, fleet: &FleetName) {
+        for source in Vec::from_iter(self.state.serving_sources(fleet).cloned()) {
+            let mut pause = source.pause;
+            let obstacle = self.state.service_obstacle(fleet, &source, self.now);
+            match (obstacle, pause.since_ms) {
+                (Some(obstacle), None) => {
+                    let earliest_ms = source.serving_since_ms.unwrap_or(0) + pause.ended_ms;
+                    pause.since_ms = Some(obstacle.since_ms.max(earliest_ms));
+                }
+                (None, Some(since_ms)) => {
+                    pause.ended_ms += self.now.saturating_sub(since_ms);
+                    pause.since_ms = None;
+                }
+                _ => continue,
+            }
+            let id = (source.owner.clone(), source.digest);
+            self.state
+                .sources
+                .update(fleet, &id, |source| source.pause = pause);
+        }
+    }
+
     /// Runs last in an entry, because a source that still serves has only lost a change of its values.
     pub(super) fn mark_reverted_sources(&mut self) {
         while let Some(RevertedSource { fleet, id }) = self.reverted_sources.pop() {
@@ -284,6 +309,7 @@ impl ApplyTransaction<'_> {
         let ended = SourceRecord {
             serving_since_ms: None,
             earlier_service_ms: Some(serving.served_ms(self.now)),
+            pause: ServicePause::default(),
             ..SourceRecord::clone(serving)
         };
         self.store_source(fleet, ended);
@@ -371,6 +397,7 @@ impl ApplyTransaction<'_> {
         for (fleet, id) in &orphans {
             self.state.sources.update(fleet, id, |source| {
                 source.serving_since_ms = None;
+                source.pause = ServicePause::default();
                 source.earlier_service_ms = None;
                 source.verification = Verification::default();
                 source.document = None;

@@ -143,12 +143,26 @@ fn a_failure_to_accept_is_reported_at_once_and_until_the_node_says_otherwise() {
     let mut leader = Leader::new();
     leader.observed.session = Some(SessionObservation {
         accept_error: Some("Too many open files".into()),
-        relayed_by: None,
+        ..SessionObservation::default()
     });
     assert_eq!(leader.run(1), ["nodes-not-accepting"]);
     assert!(leader.alarms()[0].message().contains("Too many open files"));
     leader.fail_over();
     assert_eq!(leader.run(1), ["nodes-not-accepting"]);
     leader.observed.session = Some(SessionObservation::default());
+    assert!(leader.run(1).is_empty());
+}
+
+#[test]
+fn a_wrong_clock_is_reported_until_it_is_set() {
+    let mut leader = Leader::new();
+    let with_offset = |clock_offset_ms| SessionObservation {
+        clock_offset_ms,
+        ..SessionObservation::default()
+    };
+    leader.observed.session = Some(with_offset(-2 * 86_400_000));
+    assert_eq!(leader.run(DELAY_S + 1), ["nodes-clock-off"]);
+    assert!(leader.alarms()[0].message().contains(" behind"));
+    leader.observed.session = Some(with_offset(5_000));
     assert!(leader.run(1).is_empty());
 }

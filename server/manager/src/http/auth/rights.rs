@@ -235,7 +235,7 @@ impl ApiCaller {
         let teams =
             BTreeSet::from_iter(self.grants.iter().filter_map(|grant| grant.team.as_deref()));
         let detail = format!(
-            "the token {} acts only for team {} in its fleets, and this request is for the platform or another team, or lacks `--team`",
+            "the token {} acts only for team {} in its fleets, and this request is for the platform or another team, or names no team",
             self.name,
             Vec::from_iter(teams).join(", ")
         );

@@ -13,7 +13,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
-use krakend_domain::{ClusterState, FleetName, VersionRecord, WatchTopic};
+use krakend_domain::{ClusterState, FleetName, Owner, VersionRecord, WatchTopic};
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
@@ -52,6 +52,19 @@ pub struct DiffQuery {
     to_fleet: Option<String>,
     /// Compare only this team's endpoints
     team: Option<String>,
+    /// Compare only the platform's part
+    #[serde(default)]
+    #[param(default = false)]
+    platform: bool,
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct PartQuery {
+    /// Leave the teams' endpoints out
+    #[serde(default)]
+    #[param(default = false)]
+    pub platform: bool,
 }
 
 impl DiffQuery {
@@ -117,7 +130,8 @@ pub async fn between(
         request.to = Some(to);
     }
     let audit_marker = (!request.hides_secrets).then_some(Extension(RevealsSecrets));
-    let diff = run_blocking(move || request.compare_versions(query.team.as_deref())).await??;
+    let owner = (query.platform || query.team.is_some()).then(|| Owner::from(query.team));
+    let diff = run_blocking(move || request.compare_versions(owner.as_ref())).await??;
     Ok((audit_marker, json_response(&view, diff)).into_response())
 }
 
@@ -207,7 +221,7 @@ pub(super) fn version<'a>(
     get,
     path = "/v1/fleets/{fleet}/versions/{number}/document",
     operation_id = "export_version",
-    params(common::Fleet, ("number" = u64, Path, example = 1), common::Read),
+    params(common::Fleet, ("number" = u64, Path, example = 1), PartQuery, common::Read),
     responses(
         (
             status = 200, body = inline(common::ConfigurationSchema),
@@ -221,11 +235,18 @@ pub(super) fn version<'a>(
 pub async fn export(
     State(api): State<Arc<ApiContext>>,
     FleetItemPath(fleet, number): FleetItemPath<u64>,
+    Query(part): Query<PartQuery>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let view = read_state(&api, &read, &[WatchTopic::Versions]).await?;
     let version = version(&view.state, &fleet, number)?;
-    let mut response = (Extension(RevealsSecrets), raw_document(version)?).into_response();
+    let document = if part.platform {
+        let composer = FleetComposer::new(&view.state, &fleet);
+        run_blocking(move || composer.platform_source(number)).await??
+    } else {
+        raw_document(version)?
+    };
+    let mut response = (Extension(RevealsSecrets), document).into_response();
     let headers = response.headers_mut();
     headers.insert(
         header::CONTENT_TYPE,
@@ -235,9 +256,12 @@ pub async fn export(
     if let Ok(value) = name.parse() {
         headers.insert(header::CONTENT_DISPOSITION, value);
     }
-    conditional::set_etag(
-        &mut response,
-        &conditional::etag_for_digest(&version.digest),
-    );
+    // The platform's part also depends on the teams' present prefixes.
+    if !part.platform {
+        conditional::set_etag(
+            &mut response,
+            &conditional::etag_for_digest(&version.digest),
+        );
+    }
     Ok(response)
 }

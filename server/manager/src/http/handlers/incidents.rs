@@ -155,7 +155,8 @@ pub async fn show(
 
 /// Acknowledge an incident
 ///
-/// Records that somebody works on it, and notifies the destinations that know of it. A rise in severity ends the acknowledgement.
+/// Records that somebody works on it and on all incidents with its cause, and notifies the destinations that know of them. A team's
+/// member acknowledges only the team's. A rise in severity ends the acknowledgement.
 /// An incident that has ended stays as it is.
 #[utoipa::path(
     put,
@@ -199,6 +200,7 @@ pub async fn unacknowledge(
 /// Silence an incident for a time
 ///
 /// The silence also covers later incidents with the same kind, fleet and subject. They are still listed, but not notified.
+/// It replaces the incident's previous silence, and a silence of its cause ends no later.
 #[utoipa::path(
     put,
     path = "/v1/incidents/{incident}/silence",
@@ -223,6 +225,8 @@ pub async fn silence(
 }
 
 /// End an incident's silence
+///
+/// Also ends the silence of its cause. A wider one stays, and the response names it in `silence`.
 #[utoipa::path(
     delete,
     path = "/v1/incidents/{incident}/silence",

@@ -16,7 +16,7 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    AppliedVersion, ClusterState, FleetName, Millis, NodeRecord, NodeState, RolloutPhase,
+    AppliedVersion, ClusterState, FleetName, Millis, NodeRecord, NodeState, Rollout, RolloutPhase,
     RolloutReason, VersionRecord, VersionStatus, WatchTopic,
 };
 use krakend_raft::StateView;
@@ -44,7 +44,7 @@ use crate::{
 pub struct RolloutQuery {
     /// Version number; defaults to the newest
     version: Option<u64>,
-    /// Without `index`, respond once no node is pending, or after this time. With `index`, the usual timeout of a blocking read.
+    /// Without `index`, respond once the version has an outcome, or after this time. With `index`, the usual timeout of a blocking read.
     #[param(
         default = "5m",
         pattern = "^([0-5]?[0-9]{1,2}s|600s|[0-9]{1,5}ms|[0-9]m|10m)$"
@@ -110,7 +110,7 @@ pub async fn show(
     while body.state == api::RolloutState::InProgress {
         let changed = api.watch.changed_after(&TOPICS, last_index);
         let mut remaining = deadline.saturating_duration_since(Instant::now());
-        if !body.waiting_for_seat.is_empty() {
+        if !body.waiting_for_seat.is_empty() || body.progress.total == 0 {
             remaining = remaining.min(SEATLESS_POLL_INTERVAL);
         }
         tokio::select! {
@@ -124,7 +124,7 @@ pub async fn show(
         let version = view.state.version(&fleet, number);
         let Some(version) = version else { break };
         body = to_api_rollout(&view.state, version);
-        if body.state != api::RolloutState::InProgress {
+        if body.progress.pending == 0 {
             body = with_outside_nodes(&api, &view.state, &fleet, body).await;
         }
         last_index = view.applied_index;
@@ -203,6 +203,8 @@ fn node_statuses<'a>(
     let nodes = nodes.filter(is_awaited);
     let nodes: Vec<_> = nodes.collect();
     let is_refused = state.version_status(&version.fleet, version.number) == VersionStatus::Refused;
+    let is_superseded = staged_rollout(state, &version.fleet, version.number)
+        .is_some_and(|staged| staged.phase == RolloutPhase::Superseded);
     let none_tried = !nodes.iter().any(|node| tried.contains(&node.id));
     nodes.into_iter().map(move |node| {
         // A canary that was rolled back has a newer generation but an older version number.
@@ -212,7 +214,7 @@ fn node_statuses<'a>(
                 .is_some_and(|known| known.digest == it.digest);
             is_known
                 && !is_refused
-                && it.number >= version.number
+                && (it.number == version.number || (it.number > version.number && !is_superseded))
                 && it.generation >= version.generation
         };
         let status = match (reason, node.applied.as_ref().filter(has_version)) {
@@ -254,24 +256,54 @@ pub fn progress(state: &ClusterState, version: &VersionRecord) -> api::RolloutPr
     progress
 }
 
+/// The staged rollout that decides on this version, if it has one.
+fn staged_rollout<'s>(
+    state: &'s ClusterState,
+    fleet: &FleetName,
+    number: u64,
+) -> Option<&'s Arc<Rollout>> {
+    let first = state.rollout_of(fleet, number)?;
+    state.continued_rollout(fleet, first.id).ok()
+}
+
+fn outcome(
+    state: &ClusterState,
+    fleet: &FleetName,
+    rollout: &api::Rollout,
+) -> Option<api::RolloutOutcome> {
+    use api::RolloutOutcome::{Failed, Served, Superseded};
+    let status = state.version_status(fleet, rollout.version);
+    match staged_rollout(state, fleet, rollout.version) {
+        Some(staged) if staged.is_in_progress() => return None,
+        Some(staged) if staged.has_failed() => return Some(Failed),
+        Some(staged) if staged.phase == RolloutPhase::Superseded => return Some(Superseded),
+        None if status == VersionStatus::Staged => return Some(Superseded),
+        _ if status == VersionStatus::RolledBack => return Some(Superseded),
+        _ => {}
+    }
+    let progress = &rollout.progress;
+    if progress.pending > 0 {
+        return None;
+    }
+    if progress.refused > 0 || status == VersionStatus::Refused {
+        return Some(Failed);
+    }
+    // Without a node the version is untested, and one may still come up.
+    (progress.total > 0).then_some(Served)
+}
+
 fn to_api_rollout(state: &ClusterState, version: &VersionRecord) -> api::Rollout {
     let progress = progress(state, version);
     let newest = state.fleet(&version.fleet).map_or(0, |fleet| fleet.newest);
-    let first = state.rollout_of(&version.fleet, version.number);
-    let staged = first.and_then(|first| state.continued_rollout(&version.fleet, first.id).ok());
+    let staged = staged_rollout(state, &version.fleet, version.number);
     let mut nodes: Vec<_> = node_statuses(state, version).map(node).collect();
     sort_nodes(&mut nodes);
-    api::Rollout {
+    let mut rollout = api::Rollout {
         fleet: version.fleet.to_string(),
         version: version.number,
         digest: version.digest.to_string(),
-        state: match (progress.pending, progress.refused) {
-            _ if staged.is_some_and(|it| it.is_in_progress()) => api::RolloutState::InProgress,
-            _ if staged.is_some_and(|it| it.has_failed()) => api::RolloutState::Refused,
-            (0, 0) => api::RolloutState::Complete,
-            (0, _) => api::RolloutState::Refused,
-            _ => api::RolloutState::InProgress,
-        },
+        state: api::RolloutState::InProgress,
+        outcome: None,
         published_at: rfc3339(version.published_ms),
         superseded_by: (newest > version.number).then_some(newest),
         progress,
@@ -280,7 +312,9 @@ fn to_api_rollout(state: &ClusterState, version: &VersionRecord) -> api::Rollout
         waiting_for_seat: Vec::new(),
         sent_without_seat: Vec::new(),
         cut_off: Vec::new(),
-    }
+    };
+    rollout.set_outcome(outcome(state, &version.fleet, &rollout));
+    rollout
 }
 
 fn sort_nodes(nodes: &mut [api::NodeRollout]) {

@@ -28,7 +28,7 @@ use crate::{
         read::{ReadOptions, json_response, read_state},
         resource::WriteRequest,
     },
-    incidents::labels::parse_matchers,
+    incidents::labels::{ensure_known, parse_matchers},
     publishing::require_fleet,
 };
 
@@ -109,7 +109,8 @@ pub async fn list(
 
 /// Silence the incidents with some labels, now or in a planned period
 ///
-/// They are still opened and listed, but not notified. Needs feature level 13.
+/// They are still opened and listed, but not notified. A silence of a `cause` replaces the one with the same labels, and those of
+/// the incidents that it covers.
 #[utoipa::path(
     post,
     path = "/v1/silences",
@@ -141,6 +142,7 @@ pub async fn add(write: WriteRequest, body: Bytes) -> Result<Response, ApiError>
     if let Some(fleet) = &fleet {
         require_fleet(&state, fleet)?;
     }
+    ensure_known(&state, &matchers).map_err(|error| bad_silence(error.to_string()))?;
     let now = group_time_ms(&state);
     let starts_ms = parse_time("starts_at", request.starts_at.as_deref())?.unwrap_or(now);
     let ends_ms = starts_ms.saturating_add(silence_duration_ms(request.duration_s)?);

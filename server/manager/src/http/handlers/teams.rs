@@ -59,6 +59,7 @@ fn bad_team(detail: impl Into<String>) -> ApiError {
 
 /// Validates a grant, and returns the command that stores it.
 pub fn set_command(
+    state: &ClusterState,
     fleet: &FleetName,
     name: &str,
     grant: api::TeamGrant,
@@ -67,6 +68,11 @@ pub fn set_command(
     if !is_team_name(name) {
         return Err(bad_team(
             "a team's name has 1 to 63 lower-case letters, digits or hyphens",
+        ));
+    }
+    if name == "platform" && state.team(fleet, name).is_none() {
+        return Err(bad_team(
+            "`platform` names the owner of what no team owns: choose another name",
         ));
     }
     let exempt = grant.exempt.iter().map(|pattern| pattern.parse());
@@ -223,7 +229,8 @@ pub async fn set(
     let shape =
         "{\"prefixes\", \"hosts\", \"secrets\"?, \"required\"?, \"exempt\"?, \"namespaces\"?}";
     let grant = parse_json_object(&body, shape)?;
-    let command = set_command(&fleet, &name, grant, &write.caller.name)?;
+    let state = write.api.group.stale().state;
+    let command = set_command(&state, &fleet, &name, grant, &write.caller.name)?;
     let resource = ResourceKey::Team(fleet, name);
     write.review_removal(&resource, &command).await?;
     let written = write.set(resource, &body, command).await?;
@@ -257,6 +264,8 @@ pub struct EndpointsQuery {
 }
 
 /// Get a team's endpoints, to edit them
+///
+/// They have their variables, as the team has written them.
 #[utoipa::path(
     get,
     path = "/v1/fleets/{fleet}/teams/{team}/endpoints",
@@ -303,7 +312,7 @@ fn to_api_endpoints(
     };
     let violations = composer.violations(team, &endpoints, &serving)?;
     Ok(api::TeamEndpoints {
-        document: endpoints.to_document(),
+        document: composer.team_source(team, version, &endpoints)?,
         base: endpoints_base(&endpoints)?,
         pending: pending.map(|change| change.id.number()),
         violations: violations

@@ -11,8 +11,8 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    AccessChange, AccessList, AccessRecord, CommandError, Digest, MAX_ACCESS_BATCH, Millis,
-    NewApiKey, WatchTopic, api_key_digest,
+    AccessChange, AccessList, AccessRecord, CommandError, Digest, FleetName, MAX_ACCESS_BATCH,
+    Millis, NewApiKey, WatchTopic, api_key_digest,
 };
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -21,6 +21,8 @@ use uuid::Uuid;
 use super::validation;
 use crate::{
     clock::{group_time_ms, rfc3339},
+    diff::unknown_role_warnings,
+    document::parse_document,
     http::{
         ApiContext,
         body::parse_json_object,
@@ -30,6 +32,7 @@ use crate::{
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
         resource::WriteRequest,
+        server::workers::run_blocking,
         write::CommittedWrite,
     },
     publishing::require_fleet,
@@ -84,11 +87,28 @@ fn generate(api: &ApiContext) -> (Uuid, Digest, String) {
     )
 }
 
+async fn role_warnings(
+    api: &ApiContext,
+    fleet: &FleetName,
+    roles: Vec<String>,
+) -> Result<Vec<String>, ApiError> {
+    let serving = api
+        .group
+        .inspect(|state| state.version(fleet, state.serving_version(fleet)).cloned());
+    let Some(serving) = serving.filter(|_| !roles.is_empty()) else {
+        return Ok(Vec::new());
+    };
+    let check =
+        move || unknown_role_warnings(&parse_document(&serving).unwrap_or_default(), &roles);
+    run_blocking(check).await
+}
+
 /// Derives the key from the nonce in the output, which for a repeated request is that of the first attempt.
 fn new_key_response(
     api: &ApiContext,
     written: &CommittedWrite,
     list: &AccessList,
+    warnings: Vec<String>,
 ) -> Result<Response, ApiError> {
     let ((nonce, _), ring) = (created_token(written)?, api.trust.ring());
     let mut texts = ring.all().map(|it| it.api_key_text(nonce));
@@ -101,6 +121,7 @@ fn new_key_response(
         key,
         api_key: to_api(list, record, now_ms(api)),
         revision: list.meta().revision,
+        warnings,
     };
     Ok(written.with_headers((StatusCode::CREATED, Json(body)).into_response()))
 }
@@ -131,6 +152,7 @@ pub async fn create(
         roles: validation::roles(&request.roles)?,
         expires_ms: validation::expiry(request.ttl_s, now_ms(&write.api))?,
     };
+    let warnings = role_warnings(&write.api, &fleet, key.roles.clone()).await?;
     let (written, list) = write
         .change_access(
             &fleet,
@@ -138,7 +160,7 @@ pub async fn create(
             [b"create key", b"", &body],
         )
         .await?;
-    new_key_response(&write.api, &written, &list)
+    new_key_response(&write.api, &written, &list, warnings)
 }
 
 /// Rotate an API key
@@ -175,7 +197,7 @@ pub async fn rotate(
     let (written, list) = write
         .change_access(&fleet, change, [b"rotate key", name.as_bytes(), &body])
         .await?;
-    new_key_response(&write.api, &written, &list)
+    new_key_response(&write.api, &written, &list, Vec::new())
 }
 
 /// Change an API key's roles
@@ -196,15 +218,17 @@ pub async fn set_roles(
     body: Bytes,
 ) -> Result<Response, ApiError> {
     let request: api::ApiKeyRolesRequest = parse_json_object(&body, "{\"roles\"}")?;
+    let roles = validation::roles(&request.roles)?;
+    let warnings = role_warnings(&write.api, &fleet, roles.clone()).await?;
     let change = AccessChange::SetRoles {
         name: validation::key_name(&name)?,
-        roles: validation::roles(&request.roles)?,
+        roles,
     };
     let (written, list) = write
         .change_access(&fleet, change, [b"set roles", name.as_bytes(), &body])
         .await?;
     let revision = list.meta().revision;
-    Ok(written.with_headers(Json(api::AccessRevision { revision }).into_response()))
+    Ok(written.with_headers(Json(api::AccessRevision { revision, warnings }).into_response()))
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -241,7 +265,13 @@ pub async fn revoke(
     ];
     let (written, list) = write.change_access(&fleet, change, request).await?;
     let revision = list.meta().revision;
-    Ok(written.with_headers(Json(api::AccessRevision { revision }).into_response()))
+    Ok(written.with_headers(
+        Json(api::AccessRevision {
+            revision,
+            warnings: Vec::new(),
+        })
+        .into_response(),
+    ))
 }
 
 /// Import API keys

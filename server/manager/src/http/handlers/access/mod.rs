@@ -37,8 +37,10 @@ pub struct AccessListQuery {
 
 impl AccessListQuery {
     fn matches<'t>(&self, is_active: bool, mut texts: impl Iterator<Item = &'t str>) -> bool {
-        let search = self.search.as_deref().unwrap_or_default().trim();
-        (is_active || self.all == Some(true)) && texts.any(|it| it.contains(search))
+        let search = self.search.as_deref().unwrap_or_default();
+        let search = search.trim().to_lowercase();
+        (is_active || self.all == Some(true))
+            && (search.is_empty() || texts.any(|text| text.to_lowercase().contains(&search)))
     }
 
     /// Returns one page, and the cursor of the next.

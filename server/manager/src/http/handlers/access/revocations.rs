@@ -151,7 +151,13 @@ pub async fn remove(
         .change_access(&fleet, change, [b"remove revocation", id.as_bytes(), b""])
         .await?;
     let revision = list.meta().revision;
-    Ok(written.with_headers(Json(api::AccessRevision { revision }).into_response()))
+    Ok(written.with_headers(
+        Json(api::AccessRevision {
+            revision,
+            warnings: Vec::new(),
+        })
+        .into_response(),
+    ))
 }
 
 /// Get a revocation

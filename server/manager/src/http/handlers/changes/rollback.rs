@@ -156,10 +156,11 @@ pub(super) async fn undo(
     caller.require_owner(Some(fleet), owner.team())?;
     configuration::check_message_length(&message)?;
     let named = change.as_deref().map(parse_change_id).transpose()?;
-    let request = ChangeRequest {
+    let mut request = ChangeRequest {
         message,
         ..ChangeRequest::new(ChangeKind::Undo(owner.clone(), named), &caller.name)
     };
+    request.options.attended = caller.is_attended(None);
     let mut fingerprint = vec![caller.origin.request.as_bytes(), request.message.as_bytes()];
     fingerprint.extend(change.as_deref().map(str::as_bytes));
     let context = HttpPublishContext::new(api, caller, headers).with_writer(&fingerprint);

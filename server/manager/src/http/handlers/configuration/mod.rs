@@ -23,6 +23,7 @@ use utoipa::IntoParams;
 use self::shown_secrets::ShownSecrets;
 use super::{
     changes::{ChangeQuery, RequestQueries},
+    difference::PartQuery,
     rollout,
     staged::{
         judge::JudgeOptionsQuery,
@@ -30,7 +31,7 @@ use super::{
     },
 };
 use crate::{
-    document::{LARGE_DOCUMENT_BYTES, MAX_UNPACKED_BYTES, parse_document},
+    document::{LARGE_DOCUMENT_BYTES, MAX_UNPACKED_BYTES, parse_document, parse_text},
     http::{
         ApiContext,
         auth::{caller::ApiCaller, guard::RevealsSecrets, permission::Permission},
@@ -43,7 +44,7 @@ use crate::{
         to_api,
     },
     memory,
-    publishing::{self, Draft, DraftBase, require_fleet},
+    publishing::{self, Draft, DraftBase, FleetComposer, require_fleet},
     settings::ManagerConfig,
 };
 use precondition::parse_precondition;
@@ -150,7 +151,7 @@ pub async fn list(
     get,
     path = "/v1/fleets/{fleet}/versions/{number}",
     operation_id = "get_fleets_fleet_versions_number",
-    params(common::Fleet, ("number" = u64, Path), common::Read),
+    params(common::Fleet, ("number" = u64, Path), PartQuery, common::Read),
     responses(
         (
             status = 200, body = api::Version,
@@ -164,6 +165,7 @@ pub async fn show(
     State(api): State<Arc<ApiContext>>,
     caller: ApiCaller,
     FleetItemPath(fleet, number): FleetItemPath<u64>,
+    Query(part): Query<PartQuery>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let view = read_state(
@@ -179,17 +181,23 @@ pub async fn show(
     let version = version.clone();
     let shown = ShownSecrets::for_caller(&caller, &view.state, &fleet);
     if version.size_bytes < LARGE_DOCUMENT_BYTES as u64 {
-        return version_response(&view, &version, &shown);
+        return version_response(&view, &version, &shown, &part);
     }
-    run_blocking(move || version_response(&view, &version, &shown)).await?
+    run_blocking(move || version_response(&view, &version, &shown, &part)).await?
 }
 
 fn version_response(
     view: &StateView,
     version: &VersionRecord,
     shown: &ShownSecrets,
+    part: &PartQuery,
 ) -> Result<Response, ApiError> {
-    let mut document = parse_document(version)?;
+    let mut document = if part.platform {
+        let composer = FleetComposer::new(&view.state, &version.fleet);
+        parse_text(&composer.platform_source(version.number)?)?
+    } else {
+        parse_document(version)?
+    };
     let shows_secrets = shown.redact_others(&mut document);
     let body = api::Version {
         summary: to_api::version(&view.state, version),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use krakend_api as api;
 use krakend_bundle::FileRef;
-use krakend_domain::{ClusterState, FleetName};
+use krakend_domain::{ClusterState, FleetName, Owner};
 use krakend_teams::TeamEndpoints;
 use serde_json::Value;
 
@@ -20,7 +20,7 @@ use crate::{
         handlers::configuration,
         problem::ApiError,
     },
-    publishing::{FleetComposer, certificates::certificate_warnings},
+    publishing::{FleetComposer, certificates::certificate_warnings, team_warnings},
     settings::ManagerConfig,
 };
 
@@ -100,17 +100,42 @@ impl DiffRequest {
 
     pub(super) fn compare_versions(
         &self,
-        team: Option<&str>,
+        owner: Option<&Owner>,
     ) -> Result<api::ConfigurationDiff, ApiError> {
         let fleet = self.to_fleet.as_ref().unwrap_or(&self.fleet);
         let number = self.to.unwrap_or_default();
-        let Some(team) = team else {
-            return self.compare(&self.load_from(fleet, number)?);
+        let team = match owner {
+            None => return self.compare_whole(fleet, number),
+            Some(Owner::Platform) => {
+                version(&self.state, fleet, number)?;
+                let source = FleetComposer::new(&self.state, fleet).platform_source(number)?;
+                return self.compare_platform(&source.into());
+            }
+            Some(Owner::Team(team)) => team,
         };
         self.state.require_team(&self.fleet, team)?;
         self.state.require_team(fleet, team)?;
         let endpoints = FleetComposer::new(&self.state, fleet).endpoints_in(number, team)?;
         self.compare_team(team, endpoints)
+    }
+
+    /// The way back from the serving version names the teams that it reverts.
+    fn compare_whole(
+        &self,
+        fleet: &FleetName,
+        number: u64,
+    ) -> Result<api::ConfigurationDiff, ApiError> {
+        let mut diff = self.compare(&self.load_from(fleet, number)?)?;
+        let composer = FleetComposer::new(&self.state, &self.fleet);
+        let is_way_back = self.to_fleet.is_none()
+            && self.from == composer.serving_version()
+            && (1..self.from).contains(&number);
+        if is_way_back && self.state.has_teams(fleet) {
+            let findings = team_warnings(&composer, number).findings.into_iter();
+            diff.warnings
+                .extend(findings.map(|finding| finding.message));
+        }
+        Ok(diff)
     }
 
     pub fn load(&self, number: u64) -> Result<Vec<u8>, ApiError> {

@@ -282,7 +282,7 @@ impl Planner<'_> {
             stored.is_none_or(|team| team.prefixes.iter().all(|prefix| grant.owns(prefix)))
         });
         for (name, grant) in grants {
-            let command = teams::set_command(fleet, name, grant.clone(), self.by);
+            let command = teams::set_command(&self.state, fleet, name, grant.clone(), self.by);
             self.add(
                 ResourceKey::Team(fleet.clone(), name.clone()),
                 command.map_err(detail),

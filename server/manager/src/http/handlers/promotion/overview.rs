@@ -27,6 +27,7 @@ use crate::{
         read::{ReadOptions, json_response, read_state},
         server::workers::run_blocking,
     },
+    publishing::FleetComposer,
 };
 
 /// List each owner's sources in all fleets
@@ -136,6 +137,8 @@ impl Overview<'_> {
             since: rfc3339(source.serving_since_ms.unwrap_or_default()),
             verification: to_api_verification(source.verification),
             rolled_back_in: rollback.map(|rollback| rollback.fleet.to_string()),
+            outdated_variables: FleetComposer::new(self.state, fleet)
+                .outdated_variables(&source.owner),
         }
     }
 
@@ -182,6 +185,8 @@ impl Overview<'_> {
             Err(UnprovenSource::RolledBack(origin)) => {
                 (Refused, format!("rolled back in {origin}"))
             }
+            Err(UnprovenSource::Blamed(id)) => (Refused, format!("blamed by incident {id}")),
+            Err(UnprovenSource::NoNode) => (Refused, "no node serves it".into()),
             Err(_) => (Refused, "not judged".into()),
         }
     }

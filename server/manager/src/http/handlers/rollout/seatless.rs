@@ -1,7 +1,7 @@
 //! Counts the nodes without a seat in a version's progress. They follow the fleet's serving version,
 //! and only the leader's memory has what they confirmed.
 
-use krakend_api::{self as api, NodeRolloutState, RolloutState};
+use krakend_api::{self as api, NodeRolloutState};
 use krakend_domain::{ClusterState, FleetName};
 
 use crate::nodes::SeatWaiter;
@@ -30,11 +30,7 @@ pub(super) fn count_waiters(
         }
     }
     super::sort_nodes(&mut rollout.nodes);
-    if rollout.state == RolloutState::Complete && rollout.progress.pending > 0 {
-        rollout.state = RolloutState::InProgress;
-    } else if rollout.state == RolloutState::Complete && rollout.progress.refused > 0 {
-        rollout.state = RolloutState::Refused;
-    }
+    rollout.set_outcome(super::outcome(state, fleet, rollout));
 }
 
 fn to_api_node(
@@ -80,6 +76,7 @@ fn add_node(rollout: &mut api::Rollout, node: api::NodeRollout) {
 
 #[cfg(test)]
 mod tests {
+    use krakend_api::RolloutState;
     use krakend_domain::{GatewayKind, RolloutOptions};
 
     use super::*;

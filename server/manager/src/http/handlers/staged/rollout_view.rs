@@ -85,7 +85,7 @@ pub fn summary(state: &ClusterState, rollout: &Rollout) -> api::RolloutSummary {
         message: status_message(state, rollout, &unconfirmed),
         reason: rollout.reason.as_ref().map(|reason| api::RolloutReason {
             kind: reason.kind().into(),
-            message: reason.to_string(),
+            message: reason_text(state, rollout, reason),
             node: reason.node().map(|it| it.name.clone()),
             expect: reason.expectation().map(|it| it.to_string()),
         }),
@@ -96,6 +96,24 @@ pub fn summary(state: &ClusterState, rollout: &Rollout) -> api::RolloutSummary {
         nodes_switched: switched,
         actions: actions.collect(),
     }
+}
+
+/// The rollout of a rejected change stores only who has ended it.
+fn reason_text(
+    state: &ClusterState,
+    rollout: &Rollout,
+    reason: &krakend_domain::RolloutReason,
+) -> String {
+    let changes = rollout
+        .changes
+        .iter()
+        .filter_map(|id| state.change(&rollout.fleet, *id).ok());
+    for change in changes.filter(|change| change.rollout == Some(rollout.id)) {
+        if let krakend_domain::ChangeStatus::Rejected { by, reason } = &change.status {
+            return format!("{by} rejected it: {reason}");
+        }
+    }
+    reason.to_string()
 }
 
 /// The judge's notes to display. A suspected regression is shown only while it extends the window or blocks approval.
@@ -138,10 +156,9 @@ fn status_message(state: &ClusterState, rollout: &Rollout, unconfirmed: &[&NodeR
     let suspicion = notes(state, rollout).find(|it| matches!(it, JudgeNote::Suspected(_)));
     let subject = rollout.subject();
     let progress = format!("{switched} of {}", plural(nodes, "node"));
-    let reason_suffix = rollout
-        .reason
-        .as_ref()
-        .map_or(String::new(), |it| format!(": {it}"));
+    let reason_suffix = rollout.reason.as_ref().map_or(String::new(), |reason| {
+        format!(": {}", reason_text(state, rollout, reason))
+    });
     let was_tried = rollout.members().any(|it| it.ordered.is_some()) || !unconfirmed.is_empty();
     let can_roll_back = rollout.change != RolloutChange::Restart;
     let target_suffix = match rollout.change {
