@@ -83,6 +83,10 @@ impl RequestError {
                         newer.author, newer.number
                     );
                 }
+                if problem.kind.ends_with(":undeclared-loss") {
+                    return "Tick each loss that you intend, or correct the draft.".to_owned();
+                }
+                let detail = problem.cause.as_ref().unwrap_or(detail);
                 let mut message = if detail.is_empty() {
                     format!("The manager answered with status {status}")
                 } else {
@@ -126,6 +130,17 @@ pub async fn write(
     body: Option<&str>,
     headers: &[(&str, &str)],
 ) -> Result<String, RequestError> {
+    // Browsers resolve such a segment, even if it is escaped.
+    if path
+        .split(['/', '?'])
+        .any(|segment| matches!(segment, "." | ".."))
+    {
+        return Err(RequestError::Status {
+            status: 400,
+            detail: "A name cannot be only dots. Choose another.".to_owned(),
+            problem: Box::default(),
+        });
+    }
     let key = super::browser::idempotency_key();
     let mut all_headers = vec![("Idempotency-Key", key.as_str())];
     all_headers.extend_from_slice(headers);

@@ -22,7 +22,7 @@ use crate::pure::failover;
 enum TransferMessage {
     Ready,
     Drafts(Vec<MovedDraft>),
-    /// The fleets whose drafts were saved.
+    /// The names of the drafts that were saved.
     Accepted(Vec<String>),
 }
 
@@ -71,7 +71,7 @@ pub fn open_with_drafts(store: AppStore, url: &str) {
         _ if origin != target => {}
         TransferMessage::Ready => {
             let moved = store.drafts().into_iter().map(|draft| MovedDraft {
-                message: drafts::message_of(&draft.fleet),
+                message: drafts::message_of(&draft.name()),
                 draft,
             });
             post(&tab, &target, &TransferMessage::Drafts(moved.collect()));
@@ -148,11 +148,11 @@ fn offer(store: AppStore, origin: String, drafts: Vec<MovedDraft>) {
 fn accept(store: AppStore, origin: &str, moved: &[MovedDraft]) -> String {
     let (mut accepted, mut conflicts) = (Vec::new(), Vec::new());
     for MovedDraft { draft, message } in moved {
-        if store.draft_of(&draft.fleet).is_some_and(|it| it != *draft) {
-            conflicts.push(draft.fleet.as_str());
+        if store.draft_of(&draft.name()).is_some_and(|it| it != *draft) {
+            conflicts.push(draft.name());
         } else if store.save_draft(draft.clone()) {
-            drafts::save_message(&draft.fleet, message);
-            accepted.push(draft.fleet.clone());
+            drafts::save_message(&draft.name(), message);
+            accepted.push(draft.name());
         }
     }
     store.draft_revision.update(|it| *it += 1);

@@ -9,6 +9,7 @@ use leptos::prelude::*;
 use std::cell::RefCell;
 
 use gloo_net::http::RequestBuilder;
+use krakend_api::{Manager, ManagerRole};
 use leptos::task::spawn_local;
 use web_sys::{RequestCache, RequestCredentials, RequestMode};
 
@@ -40,6 +41,24 @@ pub fn switch_to(store: AppStore, url: &str) {
     } else {
         super::draft_transfer::open_with_drafts(store, &url);
     }
+}
+
+/// The URL of this page at another manager, if `removed` is the one that serves it.
+pub fn url_after_removal(store: AppStore, removed: &Manager) -> Option<String> {
+    let host = browser::host();
+    if !failover::is_direct(std::slice::from_ref(removed), &host) {
+        return None;
+    }
+    let mut managers = store.managers.get_untracked().value?;
+    managers.retain(|manager| manager.role != ManagerRole::Unreachable);
+    let next = failover::next_candidate(&managers, &host, 0)?;
+    let (scheme, location) = (browser::scheme(), browser::current_url());
+    Some(failover::target_url(
+        &scheme,
+        next,
+        &location,
+        browser::storage_get,
+    ))
 }
 
 /// Probes another manager and fails over if it responds. Called periodically while the event stream is down, with an increasing

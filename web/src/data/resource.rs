@@ -1,5 +1,7 @@
 //! Fetches API resources that only one page needs, and that are therefore not in the store.
 
+use super::store::LoginState;
+use krakend_api::Permission;
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 use serde::de::DeserializeOwned;
@@ -30,6 +32,59 @@ where
     T: DeserializeOwned + Send + Sync + 'static,
 {
     create(store, url, false)
+}
+
+/// Like [`polled`], for a resource that needs a permission. A user who has it nowhere gets the reason without a request, which the
+/// audit trail would record as a refusal.
+pub fn polled_with<T>(
+    store: AppStore,
+    permission: Permission,
+    url: impl Fn() -> String + Send + Sync + 'static,
+) -> RwSignal<RemoteData<T>>
+where
+    T: DeserializeOwned + Send + Sync + 'static,
+{
+    create_if_permitted(store, permission, url, true)
+}
+
+/// The same for [`once`].
+pub fn once_with<T>(
+    store: AppStore,
+    permission: Permission,
+    url: impl Fn() -> String + Send + Sync + 'static,
+) -> RwSignal<RemoteData<T>>
+where
+    T: DeserializeOwned + Send + Sync + 'static,
+{
+    create_if_permitted(store, permission, url, false)
+}
+
+fn create_if_permitted<T>(
+    store: AppStore,
+    permission: Permission,
+    url: impl Fn() -> String + Send + Sync + 'static,
+    keep_polling: bool,
+) -> RwSignal<RemoteData<T>>
+where
+    T: DeserializeOwned + Send + Sync + 'static,
+{
+    let lacks_permission = matches!(
+        &*store.login.read_untracked(),
+        LoginState::SignedIn(session) if session.held(permission).next().is_none()
+    );
+    if !lacks_permission {
+        return create(store, url, keep_polling);
+    }
+    let reason = untrack(|| store.missing_permission_reason(&permission.into()));
+    let failure = RequestError::Status {
+        status: 403,
+        detail: reason.unwrap_or_default(),
+        problem: Box::default(),
+    };
+    RwSignal::new(RemoteData {
+        failure: Some(failure),
+        ..RemoteData::default()
+    })
 }
 
 fn create<T>(

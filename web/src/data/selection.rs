@@ -4,7 +4,7 @@ use krakend_api::{Event, Fleet};
 use leptos::prelude::*;
 
 use super::browser;
-use super::store::{AppStore, LoginState, NewestVersion, RemoteData, ToastMessage};
+use super::store::{AppStore, LoginState, RemoteData, ToastMessage};
 use crate::pure::catalog::TimeContext;
 use crate::pure::config_status::FleetConfigStatus;
 use crate::pure::route::NavSection;
@@ -88,17 +88,6 @@ impl AppStore {
         )
     }
 
-    /// Returns the API URL of the newest version, including its document. The URL is empty while there is no version.
-    #[must_use]
-    pub fn newest_version_url(&self) -> String {
-        let newest =
-            |n: &RemoteData<Option<NewestVersion>>| Some(n.value.as_ref()?.as_ref()?.number);
-        let fleet = route::encode(&self.fleet_name.get());
-        self.newest.with(newest).map_or_else(String::new, |number| {
-            format!("/v1/fleets/{fleet}/versions/{number}?consistency=stale")
-        })
-    }
-
     /// Whether a rollout is currently switching nodes.
     #[must_use]
     pub fn is_publishing(&self) -> bool {
@@ -159,6 +148,28 @@ impl AppStore {
             LoginState::SignedIn(session) => needs.refusal(session, &self.fleet_name.read()),
             _ => Some("Sign in first.".to_owned()),
         }
+    }
+
+    /// The line `team=…` for a form's labels, if the user has the permission only for teams. Otherwise empty.
+    #[must_use]
+    pub fn required_team_label(&self, permission: krakend_api::Permission) -> String {
+        let LoginState::SignedIn(session) = &*self.login.read_untracked() else {
+            return String::new();
+        };
+        let fleet = self.fleet_name.get_untracked();
+        if session.may(permission, Some(&fleet), None) {
+            return String::new();
+        }
+        let held = session
+            .held(permission)
+            .filter(|held| held.covers(Some(&fleet)));
+        let teams = Vec::from_iter(held.filter_map(|held| held.team.clone()));
+        let selected = untrack(|| self.query_param("team"));
+        let team = teams
+            .iter()
+            .find(|team| **team == selected)
+            .or(teams.first());
+        team.map_or_else(String::new, |team| format!("team={team}\n"))
     }
 
     /// Returns a message for the user if a write is not possible right now.

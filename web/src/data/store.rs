@@ -190,15 +190,19 @@ impl AppStore {
         stream::close();
         spawn_local(async move {
             // If the request fails, the session cookie remains valid, so the page stays signed in as well.
-            if api::delete("/v1/session").await.is_ok() {
+            if let Err(failure) = api::delete("/v1/session").await {
+                stream::open(self);
+                self.show_toast(
+                    format!("You are still signed in. {}", failure.message()),
+                    true,
+                );
+            } else {
                 // Drafts may contain secrets, and a different user may sign in next.
                 browser::storage_clear_except(&PREFERENCE_KEYS);
                 self.unsaved_drafts.set(Vec::new());
                 self.on_signed_out();
                 self.is_first_visit.set(true);
                 super::navigation::update_query(self, &[("team", "")]);
-            } else {
-                stream::open(self);
             }
         });
     }

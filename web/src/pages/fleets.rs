@@ -24,7 +24,7 @@ fn engine_name(engine: GatewayKind) -> &'static str {
 
 /// The API path of a fleet. A `PUT` to it declares `engine`.
 fn fleet_url(name: &str, engine: Option<GatewayKind>) -> String {
-    let path = format!("/v1/fleets/{}", route::encode(name).replace('/', "%2F"));
+    let path = format!("/v1/fleets/{}", route::encode_segment(name));
     let engine = engine.map_or("", engine_name).to_lowercase();
     route::build_url(&path, &[("gateway", &engine)])
 }
@@ -201,7 +201,9 @@ fn confirm_removal(store: AppStore, name: String) {
                 let removal = remove();
                 Box::pin(async move {
                     let message = removal.await?;
-                    store.delete_draft(&name);
+                    for draft in store.drafts().iter().filter(|draft| draft.fleet == name) {
+                        store.delete_draft(&draft.name());
+                    }
                     if store.fleet_name.get_untracked() == name {
                         navigation::choose_fleet(store, DEFAULT_FLEET);
                     }

@@ -225,8 +225,10 @@ fn describe_record(record: &AuditRecord) -> String {
     };
     let object = object.replace('-', " ").replace("license", "licence");
     // Omit the kind of object if the subject already names it.
-    let is_self_describing =
-        subject.ends_with(&object) || subject.starts_with("the ") || subject.starts_with("a ");
+    let is_self_describing = subject.ends_with(&object)
+        || subject.starts_with(&format!("{object} "))
+        || subject.starts_with("the ")
+        || subject.starts_with("a ");
     let object = if is_self_describing {
         String::new()
     } else {

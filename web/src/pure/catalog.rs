@@ -87,7 +87,7 @@ pub fn endpoint_url(method: &str, path: &str) -> String {
 
 #[must_use]
 pub fn key_url(name: &str) -> String {
-    format!("/access/keys/{}", route::encode(name))
+    format!("/access/keys/{}", route::encode_segment(name))
 }
 
 /// A short name for each check, such as `JWT`.

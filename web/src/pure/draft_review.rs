@@ -1,6 +1,6 @@
 //! Decides which version a draft starts from, and what its author must know before publishing it.
 
-use krakend_api::{ChangeKind, ConfigurationDiff, RolloutPhase};
+use krakend_api::{ChangeKind, ConfigurationDiff, Finding, Prediction, RolloutPhase};
 
 use super::format;
 
@@ -61,6 +61,7 @@ pub fn consequence_lines(diff: &ConfigurationDiff) -> Vec<(String, String)> {
     let consequences = diff.consequences.iter().map(|consequence| {
         let lead = match consequence.kind.as_str() {
             "lost-protection" => "Less protection:",
+            "lost-access" => "Less access:",
             "lost-input" => "Lost input:",
             "new-host" => "New host:",
             _ => "Warning:",
@@ -89,6 +90,51 @@ pub fn consequence_lines(diff: &ConfigurationDiff) -> Vec<(String, String)> {
         .chain(approximations.map(|reason| ("Callers:".to_owned(), reason)))
         .chain(changed)
         .collect()
+}
+
+/// The value of the check box that publishes barred content again. No declaration has this name.
+const RETRY_CHOICE: &str = "retry";
+
+/// The query parameters that the ticked check boxes stand for. An empty one is left out.
+pub struct Declarations {
+    pub expect: String,
+    pub retry: &'static str,
+}
+
+impl Declarations {
+    #[must_use]
+    pub fn of(checked: &[String]) -> Self {
+        let (retry, expected): (Vec<_>, Vec<_>) = checked
+            .iter()
+            .map(String::as_str)
+            .partition(|value| *value == RETRY_CHOICE);
+        Self {
+            expect: expected.join(","),
+            retry: if retry.is_empty() { "" } else { "true" },
+        }
+    }
+}
+
+/// Offers a retry if the check has found that this content has failed, or was rejected or undone.
+#[must_use]
+pub fn retry_choice(findings: &[Finding]) -> Option<(String, String)> {
+    findings
+        .iter()
+        .find(|finding| finding.code == "failed-content")?;
+    let label = "Retry this content, because what stopped it was elsewhere";
+    Some((RETRY_CHOICE.to_owned(), label.to_owned()))
+}
+
+/// Says that a publication would not start at once.
+#[must_use]
+pub fn waiting_notice(prediction: &Prediction) -> Option<(String, String)> {
+    if !matches!(prediction.outcome.as_str(), "awaits-approval" | "queued") {
+        return None;
+    }
+    Some((
+        format!("{}.", format::capitalize(&prediction.message)),
+        String::new(),
+    ))
 }
 
 /// The values for `expect` that an author can tick, each with its label. A loss may need one even without a staged rollout.

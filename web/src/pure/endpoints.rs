@@ -1,6 +1,5 @@
 //! Extracts the endpoints and their backends from a published configuration.
 
-use krakend_api::BackendTotals;
 use serde_json::Value;
 
 use super::json_edit::member;
@@ -65,17 +64,6 @@ fn normalize_host(host: &str) -> String {
     host.trim_end_matches('/').to_owned()
 }
 
-/// Removes the parameter names from a URL pattern, because gateways spell them differently: `/{id}` or `/{{.Id}}`. Also
-/// removes the query, whose values the statistics may hide.
-fn normalize_pattern(text: &str) -> String {
-    let path = text.split('?').next().unwrap_or_default();
-    let parts = path.split('/').map(|part| match part.find('{') {
-        Some(at) => &part[..=at],
-        None => part,
-    });
-    parts.collect::<Vec<_>>().join("/")
-}
-
 impl ConfiguredEndpoint {
     /// The host and path of each backend call, such as `orders:8080/orders/{id}`.
     pub fn backend_addresses(&self) -> impl Iterator<Item = String> {
@@ -85,26 +73,11 @@ impl ConfiguredEndpoint {
                 .map(|host| format!("{host}{}", it.url_pattern))
         })
     }
-
-    /// Whether this endpoint calls `backend`.
-    #[must_use]
-    pub fn calls(&self, backend: &BackendTotals) -> bool {
-        let (host, called) = (
-            normalize_host(&backend.host),
-            normalize_pattern(&backend.url_pattern),
-        );
-        let is_match = |configured: &ConfiguredBackend| {
-            normalize_pattern(&configured.url_pattern) == called
-                && (host.is_empty() || configured.hosts.contains(&host))
-        };
-        self.backends.iter().any(is_match)
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pure::backend_names::tests::backend;
     use serde_json::json;
 
     fn document() -> Value {
@@ -117,11 +90,8 @@ mod tests {
     #[test]
     fn an_endpoint_has_its_own_backends_and_no_others() {
         let all = from_document(&document());
-        assert!(all[0].calls(&backend("http://all:8080", "/lines")));
-        assert!(!all[0].calls(&backend("http://orders:80", "/lines")));
-        for (host, pattern) in [("http://orders:80", "/o/{id}"), ("", "/o/{{.Id}}")] {
-            assert!(all[1].calls(&backend(host, pattern)));
-            assert!(!all[0].calls(&backend(host, pattern)));
-        }
+        let addresses = |index: usize| Vec::from_iter(all[index].backend_addresses());
+        assert_eq!(addresses(0), ["all:8080/lines"]);
+        assert_eq!(addresses(1), ["orders:80/o/{id}"]);
     }
 }

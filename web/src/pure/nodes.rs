@@ -290,11 +290,16 @@ pub fn totals(nodes: &[Node], now_ms: i64) -> FleetTotals {
 /// settings file, because a standalone gateway may already be configured there.
 #[must_use]
 pub fn join_commands(managers: Option<&[Manager]>) -> String {
-    let first = managers.and_then(<[Manager]>::first);
-    let seed = first.map_or("<manager>:7000", |manager| &manager.node_address);
+    let addresses = managers.into_iter().flatten();
+    let addresses =
+        Vec::from_iter(addresses.map(|manager| format!("\"{}\"", manager.node_address)));
+    let seed = match addresses.as_slice() {
+        [] => "<manager>:7000".to_owned(),
+        all => format!("[{}]", all.join(", ")),
+    };
     format!(
         "sudo install -D -m 600 -o krakend join-token /etc/krakend/join-token
-echo 'seed: {seed}' | sudo tee -a /etc/krakend/service.yml
+sudo grep -qs '^seed:' /etc/krakend/service.yml || echo 'seed: {seed}' | sudo tee -a /etc/krakend/service.yml
 sudo systemctl enable --now krakend-node"
     )
 }

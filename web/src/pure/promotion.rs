@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use krakend_api::{OwnerSources, PromotionReadiness, PromotionRule, SourceFleet};
+use krakend_api::{OwnerSources, PromotionReadiness, PromotionRule, SourceFleet, SourceStatus};
 
 use super::format;
 
@@ -44,9 +44,14 @@ pub fn origins<'a>(owner: &'a OwnerSources, fleet: &str, fleets: &[SourceFleet])
         return Vec::new();
     }
     let own_digest = own.serving.as_ref().map(|serving| &serving.source_digest);
+    // Without a rule the direction is unknown. An older source is more likely production's than a candidate.
+    let since = |status: &SourceStatus| super::clock::parse(&status.serving.as_ref()?.since);
     let others = owner.fleets.iter().filter(|(_, other)| {
         let digest = other.serving.as_ref().map(|serving| &serving.source_digest);
-        other.promotion.is_none() && digest.is_some() && digest != own_digest
+        other.promotion.is_none()
+            && digest.is_some()
+            && digest != own_digest
+            && since(other) >= since(own)
     });
     others.map(|(name, _)| name.as_str()).collect()
 }

@@ -18,6 +18,17 @@ impl RequestScope {
         Self(SCOPE_KEYS.map(|key| location.get(key).unwrap_or_default().to_owned()))
     }
 
+    /// The scope of the traffic page at this location. `from` is the start of its range, unless the URL has a custom one.
+    #[must_use]
+    pub fn from_traffic_page(location: &PageLocation, from: &str) -> Self {
+        let param = |key| location.get(key).unwrap_or_default();
+        Self(SCOPE_KEYS.map(|key| match key {
+            "host" => backend_host(param("backend")).to_owned(),
+            "from" if param("from").is_empty() => from.to_owned(),
+            _ => param(key).to_owned(),
+        }))
+    }
+
     /// The traffic that an incident is about. `None` for an incident about something else.
     #[must_use]
     pub fn from_incident(incident: &Incident) -> Option<Self> {
@@ -45,6 +56,13 @@ impl RequestScope {
         }
         route::build_url(path, &query)
     }
+}
+
+/// The traffic page names a backend by its host and URL pattern, concatenated.
+fn backend_host(backend: &str) -> &str {
+    let authority = backend.find("://").map_or(0, |index| index + "://".len());
+    let path = backend[authority..].find('/');
+    &backend[..path.map_or(backend.len(), |index| authority + index)]
 }
 
 #[must_use]
@@ -114,5 +132,13 @@ mod tests {
             .map(|(key, value)| (key.as_str(), value.as_str()))
             .collect();
         assert_eq!(pairs, [("fleet", "f"), ("endpoint", "/a&b"), ("host", "h")]);
+    }
+
+    #[test]
+    fn the_backend_and_the_range_of_the_traffic_page_carry_over() {
+        let location = PageLocation::parse("/traffic?backend=http%3A%2F%2Fa%3A1%2Fb%2Fc&order=p99");
+        let scope = RequestScope::from_traffic_page(&location, "noon");
+        let filters = Vec::from_iter(scope.filters());
+        assert_eq!(filters, [("host", "http://a:1"), ("from", "noon")]);
     }
 }

@@ -309,6 +309,12 @@ pub fn encode(text: &str) -> String {
     utf8_percent_encode(text, ENCODED).to_string()
 }
 
+/// Encodes a name for use as one segment of a path.
+#[must_use]
+pub fn encode_segment(name: &str) -> String {
+    encode(name).replace('/', "%2F")
+}
+
 fn decode(text: &str) -> String {
     percent_decode_str(&text.replace('+', " "))
         .decode_utf8_lossy()

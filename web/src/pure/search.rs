@@ -40,6 +40,8 @@ pub fn search(sources: &SearchSources<'_>, text: &str) -> Vec<SearchResult> {
     let version = needle
         .strip_prefix('v')
         .and_then(|it| it.parse::<u64>().ok());
+    let newest = sources.versions.iter().map(|version| version.number).max();
+    let version = version.filter(|number| (1..=newest.unwrap_or(0)).contains(number));
     let mut results = Vec::from_iter(
         version.map(|it| result("Version", &needle, format!("/configuration/{it}"))),
     );
@@ -148,7 +150,7 @@ mod tests {
         ];
         assert_eq!(titles(" ORDERS "), expected);
         assert_eq!(titles("http://a:1"), ["Backend: a:1/x, for GET /orders"]);
-        assert_eq!(titles("V12"), ["Version: v12"]);
+        assert_eq!(titles("V12"), [""; 0], "the fleet has no version");
         assert_eq!(titles("users"), [""; 0]);
     }
 }

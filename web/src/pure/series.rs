@@ -159,6 +159,9 @@ impl ChartInputs<'_> {
                 // The clock says nothing about the newest window: it may have been fetched long before its end.
                 let is_newest = index + 1 == points.len();
                 let settled = point.closed || !is_newest && to + LATE_BATCH_GRACE_MS <= self.now_ms;
+                // A long range of a young fleet has nothing else to show.
+                let is_only_hour = points.len() == 1 && point.duration_ms > 60_000;
+                let settled = settled || is_only_hour;
                 let value = point_value(point).filter(|v| v.is_finite());
                 settled.then_some(ChartSample {
                     from,

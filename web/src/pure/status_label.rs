@@ -28,6 +28,7 @@ fn condition_label(kind: &str) -> &'static str {
         "no-session" => "no session",
         "version-behind" | "access-behind" => "behind",
         "not-accepting" => "not accepting",
+        "clock-off" => "wrong clock",
         _ => "impaired",
     }
 }

@@ -1,8 +1,8 @@
-//! Teams in the dashboard: their part of a draft, and the texts of their grants and publications.
+//! Teams in the dashboard: the merging of their drafts, and the texts of their grants and publications.
 
 use std::collections::HashMap;
 
-use krakend_api::{PublicationStatus, Team, TeamGrant, VersionSummary};
+use krakend_api::{PublicationStatus, Team, VersionSummary};
 use serde_json::{Value, json};
 
 use super::json_edit::member;
@@ -11,34 +11,6 @@ use super::json_edit::member;
 #[must_use]
 pub fn owner<'t>(teams: &'t [Team], path: &str) -> Option<&'t Team> {
     teams.iter().find(|team| team.grant.owns(path))
-}
-
-/// The document that a team would publish: its endpoints in the draft, and the draft's variables.
-#[must_use]
-pub fn own_document(draft: &Value, grant: &TeamGrant) -> Value {
-    let all = member(draft, "endpoints").as_array().into_iter().flatten();
-    let own = all
-        .filter(|endpoint| grant.owns(member(endpoint, "endpoint").as_str().unwrap_or_default()));
-    let mut document = json!({ "endpoints": own.cloned().collect::<Value>() });
-    if let Some(variables) = draft["@bundle"].get("variables") {
-        document["@bundle"] = json!({ "variables": variables });
-    }
-    document
-}
-
-/// Whether `draft` differs from `source` outside the team's endpoints.
-#[must_use]
-pub fn has_foreign_edits(source: &Value, draft: &Value, grant: &TeamGrant) -> bool {
-    let [source, draft] = [source, draft].map(|document| {
-        let mut rest = document.clone();
-        if let Some(endpoints) = rest.get_mut("endpoints").and_then(Value::as_array_mut) {
-            endpoints.retain(|endpoint| {
-                !grant.owns(member(endpoint, "endpoint").as_str().unwrap_or_default())
-            });
-        }
-        rest
-    });
-    source != draft
 }
 
 fn endpoints_by_route(document: &Value) -> Vec<(String, &Value)> {
@@ -58,11 +30,24 @@ fn endpoints_by_route(document: &Value) -> Vec<(String, &Value)> {
     }))
 }
 
+/// A draft with its team's later changes.
+#[derive(Debug, PartialEq, Eq)]
+pub struct MergedDraft {
+    pub document: Value,
+    /// The routes that both have changed. They are as in the draft.
+    pub conflicts: Vec<String>,
+}
+
 /// Adds to a team's `draft` what the team has changed from `source` to `newest`.
-///
-/// # Errors
-/// Both have changed the same endpoints. The error lists their routes.
-pub fn merge(source: &Value, newest: &Value, draft: &Value) -> Result<Value, Vec<String>> {
+#[must_use]
+pub fn merge(source: &Value, newest: &Value, draft: &Value) -> MergedDraft {
+    let mut document = draft.clone();
+    // The manifest has the values of the variables, and the specs.
+    if draft.get("@bundle") == source.get("@bundle")
+        && let Some(manifest) = newest.get("@bundle")
+    {
+        document["@bundle"] = manifest.clone();
+    }
     let [source, newest, own] = [source, newest, draft].map(endpoints_by_route);
     let [before, theirs, ours] = [&source, &newest, &own].map(|list| {
         HashMap::<&String, &Value>::from_iter(list.iter().map(|(route, value)| (route, *value)))
@@ -75,18 +60,18 @@ pub fn merge(source: &Value, newest: &Value, draft: &Value) -> Result<Value, Vec
         let published = theirs.get(route);
         if edited == before.get(route) {
             merged.extend(published.copied().cloned());
-        } else if published == before.get(route) || published == edited {
-            merged.extend(edited.copied().cloned());
-        } else {
+            continue;
+        }
+        merged.extend(edited.copied().cloned());
+        if published != before.get(route) && published != edited {
             conflicts.push(route.clone());
         }
     }
-    if !conflicts.is_empty() {
-        return Err(conflicts);
-    }
-    let mut document = draft.clone();
     document["endpoints"] = merged.into();
-    Ok(document)
+    MergedDraft {
+        document,
+        conflicts,
+    }
 }
 
 /// Whether only teams have published after `source`. `versions` is newest first.
@@ -140,26 +125,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_team_s_document_has_only_its_endpoints_and_the_variables() {
-        let grant = TeamGrant {
-            prefixes: vec!["/orders".into()],
-            ..TeamGrant::default()
-        };
-        let draft = json!({
-            "version": 3,
-            "endpoints": [{"endpoint": "/orders-admin"}, {"endpoint": "/orders/{id}"}],
-            "@bundle": {"variables": {"A": "1"}, "files": {}},
-        });
-        let expected = json!({"endpoints": [{"endpoint": "/orders/{id}"}], "@bundle": {"variables": {"A": "1"}}});
-        assert_eq!(own_document(&draft, &grant), expected);
-        let mut edited = draft.clone();
-        edited["endpoints"][1]["timeout"] = "1s".into();
-        assert!(!has_foreign_edits(&draft, &edited, &grant));
-        edited["timeout"] = "1s".into();
-        assert!(has_foreign_edits(&draft, &edited, &grant));
-    }
-
-    #[test]
     fn an_outdated_draft_retains_what_a_colleague_has_published() {
         let document = |endpoints: &[(&str, u8)]| {
             let endpoints = endpoints.iter();
@@ -170,9 +135,10 @@ mod tests {
         let newest = document(&[("/a", 1), ("/b", 0), ("/d", 0), ("/new", 1)]);
         let draft = document(&[("/a", 0), ("/b", 2), ("/c", 0)]);
         let expected = document(&[("/a", 1), ("/b", 2), ("/new", 1)]);
-        assert_eq!(merge(&source, &newest, &draft), Ok(expected));
+        let merged = merge(&source, &newest, &draft);
+        assert_eq!((merged.document, merged.conflicts.len()), (expected, 0));
         let draft = document(&[("/b", 0), ("/c", 2), ("/d", 0)]);
-        let conflicts = merge(&source, &newest, &draft).unwrap_err();
+        let conflicts = merge(&source, &newest, &draft).conflicts;
         assert_eq!(conflicts, ["GET /c", "GET /a"]);
     }
 }

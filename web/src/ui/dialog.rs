@@ -7,6 +7,7 @@ use crate::pure::event::StatusMark;
 use leptos::html;
 use leptos::prelude::*;
 use leptos::task::spawn_local;
+use wasm_bindgen::JsCast;
 
 /// A dialog that is open while `open` is true.
 #[component]
@@ -36,10 +37,31 @@ pub fn ModalDialog(
     let store = use_context::<AppStore>().filter(|_| !omits_fleet);
     let fleet = move || fleet_line(store?.page_fleet());
     view! {
-        <dialog class="dialog" class:wide=wide node_ref=node aria-label=title on:close=move |_| open.set(false)
+        <dialog class="dialog" class:wide=wide node_ref=node aria-label=title on:close=move |_| open.set(false) on:keydown=submit_on_enter
             on:cancel=move |event: web_sys::Event| if ignores_escape.get_untracked() { event.prevent_default() }>
             {move || open.get().then(|| view! { <div class="dialog-body"><h2 tabindex="-1">{title}</h2> {fleet()} {children()}</div> })}
         </dialog>
+    }
+}
+
+/// Enter in a text field presses the dialog's main button. A `form` element does that by itself.
+fn submit_on_enter(event: web_sys::KeyboardEvent) {
+    const TEXT_FIELD: &str = "input:not([type=checkbox], [type=radio], [type=file], form input)";
+    if event.key() != "Enter" || event.default_prevented() || event.is_composing() {
+        return;
+    }
+    let button = || {
+        let field = event.target()?.dyn_into::<web_sys::Element>().ok()?;
+        if !field.matches(TEXT_FIELD).ok()? {
+            return None;
+        }
+        let dialog = field.closest("dialog").ok()??;
+        let button = dialog.query_selector(".dialog-foot .primary").ok()??;
+        button.dyn_into::<web_sys::HtmlElement>().ok()
+    };
+    if let Some(button) = button() {
+        event.prevent_default();
+        button.click();
     }
 }
 

@@ -166,7 +166,7 @@ fn scenario(report: &mut ScenarioReport) -> Result<()> {
                 "sudo install -D -m 600 -o krakend join-token /etc/krakend/join-token",
             )?;
             NODE.run_guide_command(
-                "echo 'seed: manager-1.example.org:7000' | sudo tee -a /etc/krakend/service.yml",
+                "sudo grep -qs '^seed:' /etc/krakend/service.yml || echo 'seed: manager-1.example.org:7000' | sudo tee -a /etc/krakend/service.yml",
             )?;
             // The stub KrakenD package cannot serve traffic, so use the embedded gateway.
             NODE.sh("echo 'gateway: embedded' >> /etc/krakend/service.yml")?;

@@ -102,7 +102,7 @@ pub fn ApiKeysPage(store: AppStore) -> impl IntoView {
                 <th class="hide-phone" scope="col">"Ends"</th>
                 <th><span class="reader">"Actions"</span></th>
             </tr></thead>
-            <tbody><For each=move || keys.get() key={|it| (it.id, it.status as u8)} let(key)>{row(store, dialog, keys, has_period, key)}</For></tbody>
+            <tbody><For each=move || keys.get() key={|it| (it.id, it.status as u8, it.roles.clone())} let(key)>{row(store, dialog, keys, has_period, key)}</For></tbody>
         </table>
         <div class="cell more-rows">{footer}</div>
         {dialog.view()}
@@ -142,7 +142,7 @@ fn row(
     let roles = key.roles.join(", ");
     view! {
         <tr data-testid="key-row" data-name=key.name.clone()>
-            <td class="name"><a class="row-link" href=catalog::key_url(&key.name)>{key.name.clone()}</a></td>
+            <td class="name"><a class="row-link" href=catalog::key_url(&key.name)>{key.name.clone()}</a> {(key.status != ApiKeyStatus::Active).then(|| view! { " " <span class=format!("{status_class} key-status")>{status}</span> })}</td>
             <td class="hide-phone c-extra">{key.suffix.map_or_else(|| "imported".into_any(), |it| view! { <code>"\u{2026}" {it}</code> }.into_any())}</td>
             <td class="hide-phone access-text" title=roles.clone()>{roles.clone()}</td>
             <td class="hide-phone"><span class=status_class>{status}</span> {recovered_tag(key.recovered)}</td>
@@ -176,7 +176,7 @@ fn count(count: u64) -> AnyView {
 
 /// With `replaced_id`, it ends only the overlap of a rotation.
 fn confirm_revocation(store: AppStore, name: &str, replaced_id: Option<u64>) {
-    let path = untrack(|| store.fleet_path(&format!("api-keys/{}", route::encode(name))));
+    let path = untrack(|| store.fleet_path(&format!("api-keys/{}", route::encode_segment(name))));
     let id = replaced_id.map(|it| it.to_string()).unwrap_or_default();
     let path = route::build_url(&path, &[("id", &id)]);
     let (subject, effect, advice) = match replaced_id {

@@ -8,7 +8,7 @@ use crate::ui::command::CopyableCommand;
 use crate::ui::dialog::ModalDialog;
 use crate::ui::form::{DialogSubmission, duration_field, text_field};
 use gloo_net::http::Method;
-use krakend_api::{ApiKeyImportResult, NewApiKey};
+use krakend_api::{AccessRevision, ApiKeyImportResult, NewApiKey};
 use leptos::prelude::*;
 use serde_json::{Value, json};
 
@@ -93,6 +93,7 @@ impl KeyDialog {
         view! {
             <p>"API key " <strong>{created.api_key.name}</strong> ". " <strong>"Copy it now, it won\u{2019}t be shown again."</strong></p>
             <div data-testid="key-text"><CopyableCommand text=created.key /></div>
+            {Vec::from_iter(created.warnings.iter().map(|warning| view! { <p class="field-note">{format!("Warning: {warning}.")}</p> }))}
             <div class="dialog-foot"><button type="button" class="button primary" data-testid="key-done" on:click=move |_| self.open.set(false)>"Done"</button></div>
         }
         .into_any()
@@ -122,7 +123,7 @@ impl KeyDialog {
     fn rotate_form(self, name: String) -> AnyView {
         let submission = DialogSubmission::new(self.store, self.open);
         let overlap_s = RwSignal::new(DAY_S);
-        let resource = format!("api-keys/{}/rotate", route::encode(&name));
+        let resource = format!("api-keys/{}/rotate", route::encode_segment(&name));
         let submit = move || {
             let body = json!({ "overlap_s": overlap_s.get_untracked() });
             self.request_key(submission, &resource, &body);
@@ -139,17 +140,21 @@ impl KeyDialog {
         let roles = RwSignal::new(current.join(", "));
         let path = untrack(|| {
             self.store
-                .fleet_path(&format!("api-keys/{}/roles", route::encode(name)))
+                .fleet_path(&format!("api-keys/{}/roles", route::encode_segment(name)))
         });
         let message = format!("{name} has its new roles.");
         let submit = move || {
             let body = json!({ "roles": access::parse_roles(&roles.get_untracked()) });
-            submission.send(
-                Method::PUT,
-                path.clone(),
-                &body,
-                submission.close_with(message.clone()),
-            );
+            let close = submission.close_with(message.clone());
+            let report = move |text: String| {
+                let changed: AccessRevision = api::parse(&text)?;
+                if changed.warnings.is_empty() {
+                    return close(text);
+                }
+                submission.fail(format!("Saved, but {}.", changed.warnings.join("; ")));
+                Ok(())
+            };
+            submission.send(Method::PUT, path.clone(), &body, Box::new(report));
         };
         let fields = view! {
             {text_field("Roles", "key-roles", "gold, user", roles)}

@@ -20,7 +20,7 @@ const MAX_ENDPOINTS: usize = 200;
 
 #[component]
 pub fn ApiKeyPage(store: AppStore, name: String) -> impl IntoView {
-    let path = StoredValue::new(format!("api-keys/{}", route::encode(&name)));
+    let path = StoredValue::new(format!("api-keys/{}", route::encode_segment(&name)));
     let key = resource::polled::<ApiKey>(store, move || {
         store.fleet_path(&(path.get_value() + "?consistency=stale"))
     });

@@ -11,8 +11,11 @@ use leptos::prelude::*;
 
 #[component]
 pub fn RateLimitsPage(store: AppStore) -> impl IntoView {
-    let report =
-        resource::polled::<LimitedClientReport>(store, move || store.fleet_path("limited-clients"));
+    let report = resource::polled_with::<LimitedClientReport>(
+        store,
+        krakend_api::Permission::Inspect,
+        move || store.fleet_path("limited-clients"),
+    );
     view! {
         <PageHeader store title="Access" middle=tabs(2) />
         <div class="page-text cell"><p class="text">"The clients that fleet-wide limits, tiers and the limits of API keys rejected in the last hour. A limit with " <code>"shadow_mode"</code> " only counts them."</p></div>

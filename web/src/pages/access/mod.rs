@@ -128,11 +128,15 @@ fn list_footer(
 
 /// Renders a time as its distance from now, or "never".
 fn relative_time(store: AppStore, at: Option<&str>) -> AnyView {
-    let (now, at) = (store.now_ms(), at.and_then(clock::parse));
-    let label = match at {
-        None => "never".to_owned(),
-        Some(at) if at <= now => format!("{} ago", format::duration(now - at)),
-        Some(at) => format!("in {}", format::duration(at - now)),
+    let at = at.and_then(clock::parse);
+    let label = move || {
+        store.clock_ms.track();
+        let now = store.now_ms();
+        match at {
+            None => "never".to_owned(),
+            Some(at) if at <= now => format!("{} ago", format::duration(now - at)),
+            Some(at) => format!("in {}", format::duration(at - now)),
+        }
     };
     view! { <time title=at.map(clock::format_utc)>{label}</time> }.into_any()
 }

@@ -24,7 +24,9 @@ const TTL_OPTIONS: [(u64, &str); 4] = [
 
 #[component]
 pub fn RevocationsPage(store: AppStore) -> impl IntoView {
-    let list = resource::polled::<RevocationList>(store, move || list_url(store, "revocations"));
+    let list = resource::polled_with::<RevocationList>(store, Permission::Inspect, move || {
+        list_url(store, "revocations")
+    });
     let revocations = move || {
         list.with(|it| it.value.as_ref().map(|it| it.revocations.clone()))
             .unwrap_or_default()

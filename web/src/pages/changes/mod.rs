@@ -2,11 +2,11 @@
 
 mod review;
 
-use super::configuration::{context, tabs};
+use super::configuration::{confirm_undo, context, tabs};
 use super::teams::{fleet_teams, selected_team, team_filter};
 use crate::data::store::{AppStore, ConfirmPrompt};
 use crate::data::{api, resource};
-use crate::pure::{format, requirement::Requirement, route, team};
+use crate::pure::{clock, format, requirement::Requirement, route, team};
 use crate::ui::button::{ActionButton, confirm};
 use crate::ui::cell;
 use crate::ui::layout::PageHeader;
@@ -70,7 +70,7 @@ pub fn ChangesPage(store: AppStore) -> impl IntoView {
             <thead><tr>
                 <th scope="col">"Change"</th>
                 <th scope="col">"Status"</th>
-                <th class="hide-phone" scope="col">"By"</th>
+                <th class="hide-phone" scope="col">"Submitted"</th>
                 <th class="hide-phone" scope="col">"Version"</th>
                 <th><span class="reader">"Actions"</span></th>
             </tr></thead>
@@ -106,6 +106,8 @@ fn row(store: AppStore, change: Change) -> AnyView {
         ChangeAction::Gateway | ChangeAction::Restart => format::capitalize(&change.summary),
         _ => change.message.clone(),
     };
+    let submitted = clock::parse(&change.submitted_at)
+        .map(|at| store.zone().format_datetime(at, store.now_ms()));
     let review = (change.status == PublicationStatus::AwaitingApproval).then(|| {
         view! { <a class="button primary small" href=url.clone() data-testid="review-change">"Review"</a> }
     });
@@ -113,7 +115,7 @@ fn row(store: AppStore, change: Change) -> AnyView {
         <tr data-testid="change-row" data-name=owner.clone()>
             <td class="wraps"><a href=url><strong>{format!("{}: {owner}", change.id)}</strong></a> " " {message}</td>
             <td class="wraps">{status(&change)}</td>
-            <td class="hide-phone wraps">{change.author.clone()}</td>
+            <td class="hide-phone wraps">{submitted} " by " {change.author.clone()}</td>
             <td class="hide-phone">{version_link(&change)}</td>
             <td class="c-menu">{review} {cancel_button(store, &change, "danger small")}</td>
         </tr>
@@ -193,7 +195,7 @@ fn undo_button(store: AppStore) -> AnyView {
             dangerous: true,
             run: api::write_action(Method::POST, path, None, format!("Change {id} is undone.")),
         };
-        confirm(store, prompt);
+        confirm_undo(store, None, version, prompt);
     };
-    view! { <ActionButton store label="Roll back the platform" needs=Permission::Publish class="hide-phone" blocked testid="roll-back-platform" run /> }.into_any()
+    view! { <ActionButton store label="Roll back the platform" needs=Permission::Publish blocked testid="roll-back-platform" run /> }.into_any()
 }

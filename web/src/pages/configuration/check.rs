@@ -5,8 +5,8 @@ use super::draft::EditorDraft;
 use crate::data::api::{self, RequestError};
 use crate::data::store::AppStore;
 use crate::pure::event::StatusMark;
+use crate::pure::format;
 use crate::pure::route::PageRoute;
-use crate::pure::{format, route};
 use crate::ui::mark::MarkIcon;
 use gloo_net::http::Method;
 use krakend_api::{self as wire, ConfigurationDiff, Finding, FindingSummary};
@@ -29,6 +29,7 @@ pub struct DraftCheckResult {
     pub took_ms: u64,
     /// The error message if the check request failed for a reason other than an invalid configuration.
     pub failure: Option<String>,
+    pub prediction: Option<wire::Prediction>,
 }
 
 impl DraftCheckResult {
@@ -42,12 +43,7 @@ impl DraftCheckResult {
 
     /// Replaces the findings with those from another check of the same text.
     pub fn set_findings(&mut self, result: wire::Checked) {
-        self.summaries = if result.summary.is_empty() {
-            // Older managers return only the individual findings, without a summary.
-            result.findings.iter().map(single_summary).collect()
-        } else {
-            result.summary
-        };
+        self.summaries = result.summary;
         self.findings = result.findings;
     }
 
@@ -65,6 +61,7 @@ impl DraftCheckResult {
         let consequences = [
             "undeclared-loss",
             "lost-protection",
+            "lost-access",
             "lost-input",
             "new-host",
         ];
@@ -92,11 +89,11 @@ pub async fn run(store: AppStore, draft: EditorDraft) {
         return;
     }
     draft.checking.set(true);
-    let (text, fleet) = (draft.text.get_untracked(), draft.fleet.get_value());
+    let text = draft.text.get_untracked();
     let started_ms = store.now_ms();
-    let path = format!("/v1/fleets/{}/check?summary=true", route::encode(&fleet));
-    let (result, failure) = match api::write(Method::POST, &path, Some(&text), &[]).await {
-        Ok(response) => (parse_response(&response), None),
+    let path = draft.url("check", &[("summary", "true")]);
+    let (result, failure) = match api::post(&path, &text).await {
+        Ok(checked) => (checked, None),
         Err(failure) => split_failure(failure),
     };
     let at_ms = store.now_ms();
@@ -107,30 +104,11 @@ pub async fn run(store: AppStore, draft: EditorDraft) {
         at_ms,
         took_ms: u64::try_from(at_ms - started_ms).unwrap_or(0),
         failure,
+        prediction: result.prediction.clone(),
     };
     checked.set_findings(result);
     draft.check_result.set(Some(checked));
     draft.checking.set(false);
-}
-
-fn parse_response(response: &str) -> wire::Checked {
-    let parse_legacy = |_| {
-        let findings = api::parse(response).unwrap_or_default();
-        let summary = Vec::new();
-        wire::Checked {
-            findings,
-            summary,
-            prediction: None,
-        }
-    };
-    api::parse(response).unwrap_or_else(parse_legacy)
-}
-
-fn single_summary(finding: &Finding) -> FindingSummary {
-    FindingSummary {
-        first: finding.clone(),
-        count: 1,
-    }
 }
 
 /// Converts a failed request into findings if the document is invalid, or into an error message otherwise.
@@ -207,7 +185,7 @@ pub fn FindingsPanel(store: AppStore, draft: EditorDraft) -> impl IntoView {
                 {move || is_outdated().then(|| view! { <p class="note">"The text has changed since this check."</p> })}
                 {list}
             </section>
-            <super::publish::MessageField store />
+            <super::publish::MessageField store draft />
             <DraftChanges draft parent=Signal::derive(move || store.with_fleet(|f| f.completed_version).or(draft.parent.get().map(|p| p.0))) />
         </aside>
     }
@@ -269,12 +247,8 @@ pub fn DraftChanges(draft: EditorDraft, parent: Signal<Option<u64>>) -> impl Int
         });
         diff.set(None);
         if let (Some(text), Some(parent)) = (passed, parent.get()) {
-            let path = format!(
-                "/v1/fleets/{}/diff?from={parent}",
-                route::encode(&draft.fleet.get_value())
-            );
+            let path = draft.url("diff", &[("from", &parent.to_string())]);
             spawn_local(async move {
-                // Older managers cannot diff a draft, in which case nothing is shown.
                 if let Ok(response) = api::write(Method::POST, &path, Some(&text), &[]).await {
                     diff.set(api::parse(&response).ok());
                 }

@@ -12,21 +12,30 @@ use leptos::task::spawn_local;
 
 /// Fetches a version's document as it was published. One that is a single line, or redacted for a viewer, is pretty-printed.
 pub async fn fetch(store: AppStore, fleet: &str, number: u64) -> Result<String, RequestError> {
+    fetch_part(store, fleet, number, "consistency=stale").await
+}
+
+async fn fetch_part(
+    store: AppStore,
+    fleet: &str,
+    number: u64,
+    query: &str,
+) -> Result<String, RequestError> {
     let path = format!("/v1/fleets/{}/versions/{number}", route::encode(fleet));
     let needs = Requirement::from(Permission::Inspect).in_fleet(Some(fleet));
     if untrack(|| store.missing_permission_reason(&needs)).is_some() {
-        let version: Version = api::get(&format!("{path}?consistency=stale")).await?;
+        let version: Version = api::get(&format!("{path}?{query}")).await?;
         return serde_json::to_string_pretty(&version.document)
             .map_err(|_| RequestError::InvalidResponse);
     }
-    let text = api::get_text(&format!("{path}/document?consistency=stale")).await?;
+    let text = api::get_text(&format!("{path}/document?{query}")).await?;
     if text.trim().contains('\n') {
         return Ok(text);
     }
     Ok(pretty_print(&text))
 }
 
-/// The version that a new draft starts from.
+/// The version that the platform's new draft starts from. The text lacks the teams' endpoints.
 pub struct DraftSource {
     pub number: u64,
     pub text: String,
@@ -48,7 +57,7 @@ pub async fn fetch_draft_source(
     };
     let serving = list.serving_version.unwrap_or(newest.number);
     let number = draft_review::current_version(serving, newest.number, newest.rollout_phase);
-    let text = fetch(store, fleet, number).await?;
+    let text = fetch_part(store, fleet, number, "consistency=stale&platform=true").await?;
     Ok(Some(DraftSource {
         number,
         text,

@@ -1,13 +1,14 @@
-//! The draft that the form and the text editor both change. It is stored in this browser.
+//! The draft that the form and the text editor both change. It is one owner's source, and is stored
+//! in this browser.
 
 use super::check::DraftCheckResult;
-use super::document;
 use super::origin::{self, OriginWarning};
-use crate::data::drafts::StoredDraft;
+use super::{document, team_draft};
+use crate::data::drafts::{StoredDraft, TeamOrigin, draft_name};
 use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt, RemoteData};
 use crate::data::{api, navigation, resource};
 use crate::pure::route::PageRoute;
-use crate::pure::{draft_review, route, team, text_position};
+use crate::pure::{draft_review, requirement::Requirement, route, team, text_position};
 use crate::ui::button::confirm;
 use krakend_api::{ConfigurationFormat, Permission, Problem, RolloutChange, Team, VersionList};
 use leptos::prelude::*;
@@ -21,8 +22,13 @@ const FIRST_DRAFT: &str = "{\n  \"version\": 3,\n  \"timeout\": \"3s\",\n  \"end
 pub struct EditorDraft {
     /// Fixed for the life of the page, so that no late event or response can reach another fleet's draft.
     pub fleet: StoredValue<String>,
+    /// `None` for the platform. It is fixed like the fleet.
+    pub team: StoredValue<Option<String>>,
     pub text: RwSignal<String>,
-    /// The number and digest of the newest version when the draft was started. Publishing requires that it is still the newest.
+    pub team_origin: RwSignal<Option<TeamOrigin>>,
+    /// What merging has done to the draft, each as a bold lead and the remaining text.
+    pub merge_notices: RwSignal<Vec<(String, String)>>,
+    /// The number and digest of the newest version when the platform's draft was started. Publishing requires that it is still the newest.
     pub parent: RwSignal<Option<(u64, String)>>,
     /// The serving version whose text the draft started from. `None` if the text came from the parent or from a node's file.
     pub base: RwSignal<Option<u64>>,
@@ -49,7 +55,7 @@ pub struct EditorDraft {
 }
 
 impl EditorDraft {
-    pub fn new(store: AppStore) -> Self {
+    pub fn new(store: AppStore, teams: Memo<Vec<Team>>, team: Option<String>) -> Self {
         let (text, check_result) = (
             RwSignal::new(String::new()),
             RwSignal::new(None::<DraftCheckResult>),
@@ -64,9 +70,10 @@ impl EditorDraft {
             Memo::new(move |_| check_result.with(|c| c.as_ref().map_or(0, |c| c.count("error"))));
         let (parent, base) = (RwSignal::new(None::<(u64, String)>), RwSignal::new(None));
         let source_version = Signal::derive(move || base.get().or(parent.get().map(|it| it.0)));
-        let teams = crate::pages::teams::fleet_teams(store);
+        let is_of_team = team.is_some();
+        let team_origin = RwSignal::new(None);
         let versions = resource::polled(store, move || {
-            if teams.with(Vec::is_empty) {
+            if is_of_team || teams.with(Vec::is_empty) {
                 return String::new();
             }
             store.fleet_path("versions?consistency=stale&limit=200")
@@ -74,6 +81,9 @@ impl EditorDraft {
         Self {
             teams,
             versions,
+            team: StoredValue::new(team),
+            team_origin,
+            merge_notices: RwSignal::default(),
             fleet: StoredValue::new(store.fleet_name.get_untracked()),
             text,
             parent,
@@ -88,12 +98,41 @@ impl EditorDraft {
             cursor: RwSignal::new((1, 1)),
             caret_request: RwSignal::new(None),
             format: resource::once(store, || "/v1/format".to_owned()),
-            origin_warning: origin::warning(store, source_version),
+            origin_warning: origin::warning(store, source_version, team_origin),
         }
     }
 
     pub fn saved(self, store: AppStore) -> Option<StoredDraft> {
-        store.draft_of(&self.fleet.try_get_value()?)
+        self.fleet.try_get_value()?;
+        store.draft_of(&self.name())
+    }
+
+    pub fn name(self) -> String {
+        draft_name(&self.fleet.read_value(), self.team.read_value().as_deref())
+    }
+
+    /// The URL of one of the fleet's operations on this owner's source.
+    pub fn url(self, operation: &str, query: &[(&str, &str)]) -> String {
+        let path = format!(
+            "/v1/fleets/{}/{operation}",
+            route::encode(&self.fleet.read_value())
+        );
+        let team = self.team.get_value().unwrap_or_default();
+        route::build_url(&path, &[query, &[("team", &team)]].concat())
+    }
+
+    pub fn needs(self, permission: Permission) -> Requirement {
+        Requirement::for_owner(permission, self.team.read_value().as_deref())
+    }
+
+    pub fn to_stored(self) -> StoredDraft {
+        StoredDraft {
+            fleet: self.fleet.get_value(),
+            team: self.team_origin.get_untracked(),
+            text: self.text.get_untracked(),
+            parent: self.parent.get_untracked(),
+            base: self.base.get_untracked(),
+        }
     }
 
     /// Whether the last check was of the current text.
@@ -166,17 +205,15 @@ impl EditorDraft {
             .map(str::to_owned)
             .unwrap_or(text);
         let is_saved = store.save_draft(StoredDraft {
-            fleet: self.fleet.get_value(),
             text: text.clone(),
-            parent: self.parent.get_untracked(),
-            base: self.base.get_untracked(),
+            ..self.to_stored()
         });
         self.text.set(text);
         self.saved_ms.set(is_saved.then(|| store.now_ms()));
     }
 
     fn delete_saved(&self, store: AppStore) {
-        store.delete_draft(&self.fleet.get_value());
+        store.delete_draft(&self.name());
         self.saved_ms.set(None);
     }
 
@@ -219,6 +256,9 @@ impl EditorDraft {
     fn reset(self, store: AppStore) {
         self.start_new(store);
         let fleet = self.fleet.get_value();
+        if let Some(team) = self.team.get_value() {
+            return spawn_local(self.load_team_source(store, fleet, team));
+        }
         spawn_local(async move {
             match document::fetch_draft_source(store, &fleet).await {
                 // A draft has arrived from another tab during the request.
@@ -236,6 +276,18 @@ impl EditorDraft {
         });
     }
 
+    async fn load_team_source(self, store: AppStore, fleet: String, team: String) {
+        match team_draft::fetch_origin(&fleet, &team).await {
+            _ if self.saved(store).is_some() => {}
+            Ok(origin) => {
+                let text = format!("{:#}", origin.document);
+                self.team_origin.set(Some(origin));
+                self.finish_loading(text);
+            }
+            Err(failure) => self.loaded.update(|loaded| loaded.failure = Some(failure)),
+        }
+    }
+
     /// Deletes the saved draft, and makes the newest version the parent of the next one.
     fn start_new(self, store: AppStore) {
         let newest = store.newest.with_untracked(|n| {
@@ -244,8 +296,11 @@ impl EditorDraft {
                 .and_then(Option::as_ref)
                 .map(|n| (n.number, n.digest.clone()))
         });
-        self.parent.set(newest);
+        if self.team.read_value().is_none() {
+            self.parent.set(newest);
+        }
         self.base.set(None);
+        self.merge_notices.set(Vec::new());
         self.check_result.set(None);
         self.delete_saved(store);
     }
@@ -292,6 +347,7 @@ impl EditorDraft {
             (None, Some(node)) => return self.adopt(store, &node),
             (None, None) => return self.reset(store),
         };
+        self.team_origin.set(saved.team);
         self.parent.set(saved.parent);
         self.base.set(saved.base);
         self.finish_loading(saved.text);

@@ -1,5 +1,6 @@
 //! Warns that the draft starts from a version whose source lives elsewhere, so that the next publication from there undoes it.
 
+use crate::data::drafts::TeamOrigin;
 use crate::data::resource;
 use crate::data::store::AppStore;
 use crate::pure::event::StatusMark;
@@ -23,7 +24,11 @@ struct VersionOrigin {
 /// A bold lead and the remaining text, if the version came from a template or a pipeline.
 pub type OriginWarning = Memo<Option<(String, String)>>;
 
-pub fn warning(store: AppStore, version: Signal<Option<u64>>) -> OriginWarning {
+pub fn warning(
+    store: AppStore,
+    version: Signal<Option<u64>>,
+    team_origin: RwSignal<Option<TeamOrigin>>,
+) -> OriginWarning {
     let origin = resource::once::<VersionOrigin>(store, move || {
         let url = |number| store.fleet_path(&format!("versions/{number}?consistency=stale"));
         version.get().map_or_else(String::new, url)
@@ -46,6 +51,14 @@ pub fn warning(store: AppStore, version: Signal<Option<u64>>) -> OriginWarning {
         Some((format!("v{} {lead}.", it.number), rest))
     };
     Memo::new(move |_| {
+        if let Some(team) = &*team_origin.read() {
+            team.document["@bundle"].get("sources")?;
+            let rest = "Changes made here do not reach the template, and the next publication from there replaces them.";
+            return Some((
+                "These endpoints were rendered from a template.".to_owned(),
+                rest.to_owned(),
+            ));
+        }
         version
             .get()
             .and(origin.with(|it| it.value.as_ref().and_then(describe)))

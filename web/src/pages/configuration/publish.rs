@@ -1,24 +1,22 @@
 //! The button and dialogs for publishing the draft.
 
-use super::check::{self, DraftChanges, problem_findings};
+use super::check::{self, DraftChanges};
 use super::compare::ChangeList;
 use super::draft::EditorDraft;
+use super::submission::publish_action;
+use super::team_draft;
 use crate::data::api;
 use crate::data::browser;
 use crate::data::drafts;
-use crate::data::navigation;
 use crate::data::reviewed_state::ReviewedState;
-use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt, RemoteData};
-use crate::pure::{
-    clock, config_status, draft_review, format, policy, removed_endpoints, rollout, route,
-};
+use crate::data::store::{AppStore, ConfirmPrompt, RemoteData};
+use crate::pure::{clock, config_status, draft_review, format, policy, removed_endpoints, rollout};
 use crate::ui::button::{ActionButton, confirm_with_options};
 use crate::ui::dialog::ModalDialog;
 use gloo_net::http::Method;
-use krakend_api::{ConfigurationDiff, Node, Permission, Published};
+use krakend_api::{ConfigurationDiff, Node, Permission};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
-use std::sync::Arc;
 use wasm_bindgen::JsCast;
 
 const MESSAGE_FIELD_ID: &str = "publish-message";
@@ -26,15 +24,14 @@ const MAX_MESSAGE_LEN: usize = 500;
 
 /// The input for the message that explains the change in the version list.
 #[component]
-pub fn MessageField(store: AppStore) -> impl IntoView {
+pub fn MessageField(store: AppStore, draft: EditorDraft) -> impl IntoView {
     let field = NodeRef::<leptos::html::Textarea>::new();
     // Another fleet's page reuses the element, with its text.
-    let fleet = StoredValue::new(store.fleet_name.get_untracked());
     Effect::new(move |_| {
         store.draft_revision.track();
         field
             .get()
-            .inspect(|it| it.set_value(&drafts::message_of(&fleet.get_value())))
+            .inspect(|it| it.set_value(&drafts::message_of(&draft.name())))
             .is_some()
     });
     let plan = move || match store.with_fleet(|f| f.version.filter(|_| f.has_policy)) {
@@ -50,7 +47,7 @@ pub fn MessageField(store: AppStore) -> impl IntoView {
     view! {
         <section class="cell">
             <label class="strong" for=MESSAGE_FIELD_ID>"Message"</label>
-            <textarea node_ref=field class="message" id=MESSAGE_FIELD_ID data-testid="publish-message" rows="3" maxlength=MAX_MESSAGE_LEN placeholder="What changes, and why" on:input=move |event| drafts::save_message(&fleet.get_value(), &event_target_value(&event))></textarea>
+            <textarea node_ref=field class="message" id=MESSAGE_FIELD_ID data-testid="publish-message" rows="3" maxlength=MAX_MESSAGE_LEN placeholder="What changes, and why" on:input=move |event| drafts::save_message(&draft.name(), &event_target_value(&event))></textarea>
             <p class="note">{plan}</p>
         </section>
     }
@@ -87,12 +84,18 @@ pub fn PublishButton(store: AppStore, draft: EditorDraft) -> impl IntoView {
     });
     let run = move || spawn_local(check_and_confirm(store, draft));
     view! {
-        <ActionButton store label="Publish" needs=Permission::Publish class="primary" blocked testid="publish" run />
+        <ActionButton store label="Publish" needs={draft.needs(Permission::Publish)} class="primary" blocked testid="publish" run />
         <ConflictDialog store draft />
     }
 }
 
 async fn check_and_confirm(store: AppStore, draft: EditorDraft) {
+    if let Err(failure) = team_draft::merge_later_changes(store, draft).await {
+        return store.show_toast(failure.message(), true);
+    }
+    if draft.fleet.is_disposed() {
+        return;
+    }
     check::run(store, draft).await;
     // The component may be unmounted during any of the requests.
     let Some(Some(checked)) = draft.check_result.try_get_untracked() else {
@@ -139,6 +142,7 @@ async fn check_and_confirm(store: AppStore, draft: EditorDraft) {
     }
     let frozen = untrack(|| store.with_fleet(|f| f.freeze.as_ref().map(policy::freeze_notice)));
     let mut consequences = Vec::from_iter(untrack(|| draft.outdated_warning(store)));
+    consequences.extend(draft.merge_notices.get_untracked());
     consequences.extend(diff.iter().flat_map(draft_review::consequence_lines));
     consequences.extend(diff_failure);
     consequences.extend(checked.warning_lines());
@@ -150,10 +154,13 @@ async fn check_and_confirm(store: AppStore, draft: EditorDraft) {
         consequences.push(("No setting changes.".to_owned(), rest.to_owned()));
     }
     let is_staged = untrack(|| store.with_fleet(|f| f.has_policy.then_some(()))).is_some();
+    let team = draft.team.get_value();
     // An enforced policy takes declarations only with an approval, so none is offered that it does not need.
     let offers_all = is_staged && enforcement.is_none();
+    let removes_endpoints = diff.as_ref().is_some_and(|diff| diff.endpoints_removed > 0);
     let choices = diff.map(|diff| draft_review::declaration_choices(&diff, offers_all));
-    let choices = choices.unwrap_or_default();
+    let mut choices = choices.unwrap_or_default();
+    choices.extend(draft_review::retry_choice(&checked.findings));
     let hint = (!choices.is_empty()).then(|| {
         let rest = "The others may be refused, or rolled back.";
         (
@@ -165,20 +172,31 @@ async fn check_and_confirm(store: AppStore, draft: EditorDraft) {
         draft.origin_warning.get_untracked(),
         enforcement,
         Some(plan),
-        untrack(|| supersede_notice(store)),
+        checked
+            .prediction
+            .as_ref()
+            .and_then(draft_review::waiting_notice),
+        untrack(|| supersede_notice(store)).filter(|_| team.is_none()),
         hint,
     ];
     consequences.extend(notices.into_iter().flatten());
     let newest = untrack(|| store.with_fleet(|f| f.version));
     let next = newest.max(parent.map(|it| it.0)).map_or(1, |it| it + 1);
+    let (subject, confirm_label) = match team {
+        Some(team) => (format!("the endpoints of {team}"), "Publish".to_owned()),
+        None => (
+            format!("v{next} of {}", draft.fleet.get_value()),
+            format!("Publish v{next}"),
+        ),
+    };
     let prompt = ConfirmPrompt {
-        title: format!("Publish v{next} of {}?", draft.fleet.get_value()),
+        title: format!("Publish {subject}?"),
         consequences,
         required_input: None,
         cancel_label: "Cancel".to_owned(),
-        confirm_label: format!("Publish v{next}"),
+        confirm_label,
         dangerous,
-        run: reviewed.guard_publication(publish_action(store, draft)),
+        run: reviewed.guard_publication(publish_action(store, draft, removes_endpoints)),
     };
     confirm_with_options(store, prompt, choices);
 }
@@ -221,13 +239,13 @@ pub fn supersede_notice(store: AppStore) -> Option<(String, String)> {
 async fn diff_against_serving(
     draft: EditorDraft,
 ) -> Result<Option<ConfigurationDiff>, api::RequestError> {
-    let (Some(Some(_)), Some(fleet)) = (
-        draft.parent.try_get_untracked(),
-        draft.fleet.try_get_value(),
-    ) else {
+    let Some(parent) = draft.parent.try_get_untracked() else {
         return Ok(None);
     };
-    let path = format!("/v1/fleets/{}/diff", route::encode(&fleet));
+    if parent.is_none() && draft.team.read_value().is_none() {
+        return Ok(None);
+    }
+    let path = draft.url("diff", &[]);
     let response = api::write(Method::POST, &path, Some(&draft.text.get_untracked()), &[]).await?;
     api::parse(&response).map(Some)
 }
@@ -273,61 +291,4 @@ fn ConflictDialog(store: AppStore, draft: EditorDraft) -> impl IntoView {
         })
     };
     view! { <ModalDialog open title="A newer version exists" wide=true>{body}</ModalDialog> }
-}
-
-/// Returns the action that publishes the draft as it is now, whatever another tab makes of it before the user confirms. The action
-/// declares the changes that the user checked as intended.
-fn publish_action(store: AppStore, draft: EditorDraft) -> AsyncAction {
-    let text = draft.text.get_untracked();
-    let parent = draft.parent.get_untracked();
-    let fleet = draft.fleet.get_value();
-    Arc::new(move || {
-        let (text, parent, fleet) = (text.clone(), parent.clone(), fleet.clone());
-        Box::pin(async move {
-            let path = route::build_url(
-                &format!("/v1/fleets/{}/versions", route::encode(&fleet)),
-                &[
-                    ("message", &message()),
-                    ("expect", &store.checked_options.get_untracked().join(",")),
-                ],
-            );
-            let etag = parent.map(|(_, digest)| format!("\"{digest}\""));
-            let header = match &etag {
-                Some(etag) => ("If-Match", etag.as_str()),
-                None => ("If-None-Match", "*"),
-            };
-            match api::write(Method::POST, &path, Some(&text), &[header]).await {
-                Ok(response) => {
-                    let published: Published = api::parse(&response)?;
-                    // Edits that were made since stay a draft.
-                    if store.draft_of(&fleet).is_some_and(|it| it.text == text) {
-                        store.delete_draft(&fleet);
-                    }
-                    navigation::navigate(store, "/configuration");
-                    Ok(if published.unchanged {
-                        format!("v{} already has this content.", published.number)
-                    } else if published.rollout.is_some() {
-                        format!("v{} is published; its rollout begins.", published.number)
-                    } else {
-                        format!("v{} is published.", published.number)
-                    })
-                }
-                Err(failure) => {
-                    let problem = failure.problem().cloned().unwrap_or_default();
-                    if problem.current.is_some() {
-                        // Replace the publish confirmation with the conflict dialog.
-                        store.prompt.set(None);
-                        draft.conflict.set(Some(problem));
-                    } else if !problem.findings.is_empty() {
-                        draft.check_result.update(|c| {
-                            if let Some(c) = c {
-                                c.set_findings(problem_findings(&problem));
-                            }
-                        });
-                    }
-                    Err(failure)
-                }
-            }
-        })
-    })
 }

@@ -5,7 +5,7 @@ use crate::data::api;
 use crate::data::navigation;
 use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt};
 use crate::pure::{draft_review, removed_endpoints, route};
-use crate::ui::button::{ActionButton, confirm};
+use crate::ui::button::{ActionButton, confirm, confirm_in_fleet};
 use gloo_net::http::Method;
 use krakend_api::{ConfigurationDiff, Permission, Published, RolloutPhase, VersionSummary};
 use leptos::prelude::*;
@@ -121,9 +121,32 @@ pub fn RollBackButton(store: AppStore, page: VersionsPageState) -> impl IntoView
 /// Describes what going from version `from` to `to` changes, beginning with the protections and endpoints that it removes. An
 /// error does not prevent the rollback, which may be urgent.
 pub async fn version_changes(fleet: &str, from: u64, to: u64) -> Vec<(String, String)> {
-    let path = format!(
-        "/v1/fleets/{}/diff?from={from}&to={to}",
-        route::encode(fleet)
+    part_changes(fleet, from, to, ("team", "")).await
+}
+
+/// Opens the prompt of an owner's undo with what it changes. `to` is the version that has the owner's previous part.
+pub fn confirm_undo(store: AppStore, team: Option<String>, to: u64, mut prompt: ConfirmPrompt) {
+    let fleet = store.fleet_name.get_untracked();
+    let serving = untrack(|| store.with_fleet(|fleet| fleet.completed_version.or(fleet.version)));
+    spawn_local(async move {
+        let part = team
+            .as_deref()
+            .map_or(("platform", "true"), |team| ("team", team));
+        let changes = part_changes(&fleet, serving.unwrap_or_default(), to, part).await;
+        prompt.consequences.extend(changes);
+        confirm_in_fleet(store, prompt, Some(&fleet));
+    });
+}
+
+async fn part_changes(
+    fleet: &str,
+    from: u64,
+    to: u64,
+    part: (&str, &str),
+) -> Vec<(String, String)> {
+    let path = route::build_url(
+        &format!("/v1/fleets/{}/diff", route::encode(fleet)),
+        &[("from", &from.to_string()), ("to", &to.to_string()), part],
     );
     let diff = match api::get::<ConfigurationDiff>(&path).await {
         Ok(diff) => diff,
@@ -135,6 +158,11 @@ pub async fn version_changes(fleet: &str, from: u64, to: u64) -> Vec<(String, St
         }
     };
     let mut lines = draft_review::consequence_lines(&diff);
+    lines.extend(
+        diff.warnings
+            .iter()
+            .map(|warning| ("Warning:".to_owned(), format!("{warning}."))),
+    );
     lines.extend(removed_endpoints::warning(&diff.changes));
     lines.extend(draft_review::change_lines(&diff));
     lines

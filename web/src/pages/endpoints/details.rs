@@ -98,8 +98,13 @@ fn page(store: AppStore, route: String) -> AnyView {
         .into_any()
         })
     };
-    let requests_url =
-        route::build_url("/requests", &[("endpoint", &store.query_param("endpoint"))]);
+    let requests_url = route::build_url(
+        "/requests",
+        &[
+            ("endpoint", &store.query_param("endpoint")),
+            ("method", &store.query_param("method")),
+        ],
+    );
     let edit_url = route::build_url("/configuration/endpoints", &[("route", &route)]);
     let actions = view! {
         <TimeRangePicker store />

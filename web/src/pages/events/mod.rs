@@ -73,7 +73,7 @@ pub fn EventsPage(store: AppStore) -> impl IntoView {
         format!("/v1/audit?trail={trails}&limit=500&consistency=stale")
     };
     let trail = LoadedAuditTrail {
-        newest: resource::polled(store, audit),
+        newest: resource::polled_with(store, krakend_api::Permission::Audit, audit),
         older: RwSignal::new(None),
     };
     let interaction = HoverFocusTracker::new();

@@ -137,17 +137,22 @@ fn content(
                 .map(|group| group.id)
         })
     });
-    let end_silence = move || match incident.with_untracked(|shown| shown.as_ref()?.silence) {
-        Some(silence) => run_action(
-            store,
-            &api::write_action(
-                Method::DELETE,
-                format!("/v1/silences/{silence}"),
-                None,
-                "The silence has ended.".to_owned(),
-            ),
-        ),
-        None => change(Method::DELETE, "silence", None),
+    let end_silence = move || {
+        spawn_local(async move {
+            let path = format!("/v1/incidents/{id}/silence");
+            let response = api::write(Method::DELETE, &path, None, &[]).await;
+            match response.and_then(|text| api::parse::<Incident>(&text)) {
+                Ok(changed) => {
+                    let wider = changed.silence;
+                    fetched.try_set(RemoteData::loaded(changed));
+                    match wider {
+                        Some(silence) => super::silences::confirm_end(store, silence).await,
+                        None => store.show_toast("The silence has ended.".to_owned(), false),
+                    }
+                }
+                Err(failure) => store.show_toast(failure.message(), true),
+            }
+        });
     };
     let silence_buttons = SILENCE_OPTIONS.map(|(seconds, label)| {
         let run = move || match cause_labels.get_untracked() {
@@ -272,7 +277,7 @@ fn causes(
         })
     });
     view! {
-        {move || (is_open.get() || has_failures.get()).then(|| view! { <h3>"Failures"</h3> <CauseList failures /> })}
+        {move || (is_open.get() || has_failures.get()).then(|| view! { <h3>"Failures"</h3> <CauseList store failures /> })}
         <p class="text"><a href=page_url data-testid="open-requests">"Show the failed requests"</a></p>
     }
     .into_any()

@@ -10,7 +10,7 @@ use crate::pure::{clock, format, incident, route};
 use crate::ui::form::{DialogSubmission, lines_field, text_field};
 use crate::ui::mark::MarkIcon;
 use gloo_net::http::Method;
-use krakend_api::{Objective, ObjectiveDefinition, ObjectivePreview, Severity};
+use krakend_api::{Objective, ObjectiveDefinition, ObjectivePreview, Permission, Severity};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 use serde_json::json;
@@ -20,7 +20,7 @@ const PREVIEW_DELAY: Duration = Duration::from_millis(400);
 const MAX_LISTED_ALARMS: usize = 5;
 
 pub(super) fn objective_path(store: AppStore, name: &str) -> String {
-    let name = route::encode(name).replace('/', "%2F");
+    let name = route::encode_segment(name);
     untrack(|| store.fleet_path(&format!("objectives/{name}")))
 }
 
@@ -42,7 +42,11 @@ pub(super) fn objective_form(
     let slower_than_ms = RwSignal::new(initial.slower_than_ms);
     let bad = RwSignal::new(initial.bad);
     let min_requests = RwSignal::new(initial.min_requests);
-    let labels = RwSignal::new(initial.labels);
+    let labels = RwSignal::new(if is_new {
+        store.required_team_label(Permission::Respond)
+    } else {
+        initial.labels
+    });
     let definition = Memo::new(move |_| {
         let form = ObjectiveForm {
             endpoints: endpoints.get(),

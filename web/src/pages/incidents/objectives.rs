@@ -128,7 +128,7 @@ fn row(
             <td class="hide-phone">{move || budget.get().and_then(|budget| budget.latency).map(budget_tag)}</td>
             <td class="c-menu">
                 <ActionButton store label="Edit" needs={needs.clone()} class="small" testid="edit-objective" run=move || edit.run(Some(name.get_value())) />
-                <ActionButton store label="Remove" needs class="danger small hide-phone" testid="remove-objective" run=move || confirm_removal(store, &name.get_value()) />
+                <ActionButton store label="Remove" needs class="danger small" testid="remove-objective" run=move || confirm_removal(store, &name.get_value()) />
             </td>
         </tr>
     }

@@ -1,10 +1,10 @@
 //! The page that lists, adds and ends the silences that match labels.
 
 use super::{SILENCE_OPTIONS, label_tags, tabs};
-use crate::data::store::AppStore;
+use crate::data::store::{AppStore, ConfirmPrompt};
 use crate::data::{api, resource};
-use crate::pure::{clock, objective, requirement::Requirement};
-use crate::ui::button::{ActionButton, run_action};
+use crate::pure::{clock, format, objective, requirement::Requirement};
+use crate::ui::button::{ActionButton, confirm, run_action};
 use crate::ui::cell;
 use crate::ui::dialog::ModalDialog;
 use crate::ui::form::{DialogSubmission, duration_field, lines_field, text_field};
@@ -51,11 +51,58 @@ pub fn SilencesPage(store: AppStore) -> impl IntoView {
                 <th class="hide-phone" scope="col">"Comment"</th>
                 <th><span class="reader">"Actions"</span></th>
             </tr></thead>
-            <tbody><For each=silences key={|silence| (silence.id, silence.matching_incidents)} let(silence)>{row(store, silence)}</For></tbody>
+            <tbody><For each=silences key={|silence| (silence.id, silence.matching_incidents, silence.ends_at.clone())} let(silence)>{row(store, silence)}</For></tbody>
         </table>
         <div class="cell more-rows">{footer}</div>
         <ModalDialog open title="Add a silence" wide=true>{add_form(store, open)}</ModalDialog>
     }
+}
+
+/// Asks before ending a silence that covers more than one incident's cause.
+pub(super) async fn confirm_end(store: AppStore, id: u64) {
+    let response = api::get_text("/v1/silences").await;
+    let list = match response.and_then(|text| api::parse::<SilenceList>(&text)) {
+        Ok(list) => list,
+        Err(failure) => return store.show_toast(failure.message(), true),
+    };
+    let Some(silence) = list.silences.iter().find(|silence| silence.id == id) else {
+        return;
+    };
+    let labels = silence
+        .labels
+        .iter()
+        .map(|(name, value)| format!("{name}={value}"));
+    let prompt = ConfirmPrompt {
+        title: "End a wider silence?".to_owned(),
+        consequences: vec![
+            (
+                format!(
+                    "{} has silenced {}.",
+                    silence.created_by,
+                    Vec::from_iter(labels).join(", ")
+                ),
+                silence.comment.clone(),
+            ),
+            (
+                String::new(),
+                format!(
+                    "It covers {} now, and any that open with these labels.",
+                    format::count(silence.matching_incidents.into(), "open incident")
+                ),
+            ),
+        ],
+        required_input: None,
+        cancel_label: "Keep it".to_owned(),
+        confirm_label: "End it for all".to_owned(),
+        dangerous: true,
+        run: end_action(id),
+    };
+    confirm(store, prompt);
+}
+
+fn end_action(id: u64) -> crate::data::store::AsyncAction {
+    let message = "The silence has ended.".to_owned();
+    api::write_action(Method::DELETE, format!("/v1/silences/{id}"), None, message)
 }
 
 fn row(store: AppStore, silence: Silence) -> AnyView {
@@ -64,12 +111,7 @@ fn row(store: AppStore, silence: Silence) -> AnyView {
     };
     let label = |name| silence.labels.get(name).map(String::as_str);
     let needs = Requirement::for_owner(Permission::Respond, label("team")).in_fleet(label("fleet"));
-    let end = api::write_action(
-        Method::DELETE,
-        format!("/v1/silences/{}", silence.id),
-        None,
-        "The silence has ended.".to_owned(),
-    );
+    let end = end_action(silence.id);
     view! {
         <tr data-testid="silence-row">
             <td class="wraps">{label_tags(&silence.labels)}</td>
@@ -85,7 +127,9 @@ fn row(store: AppStore, silence: Silence) -> AnyView {
 }
 
 fn add_form(store: AppStore, open: RwSignal<bool>) -> AnyView {
-    let labels = RwSignal::new(format!("fleet={}\n", store.fleet_name.get_untracked()));
+    let fleet = store.fleet_name.get_untracked();
+    let team = store.required_team_label(Permission::Respond);
+    let labels = RwSignal::new(format!("fleet={fleet}\n{team}"));
     let start = RwSignal::new(String::new());
     let duration_s = RwSignal::new(SILENCE_OPTIONS[0].0);
     let comment = RwSignal::new(String::new());

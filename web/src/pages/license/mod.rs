@@ -287,6 +287,10 @@ fn seats(store: AppStore, l: &License) -> impl IntoView + use<> {
             let mut seated: Vec<_> = n.value.iter().flatten().filter(|n| n.holds_seat).collect();
             seated.order_by(|a, b| a.name.cmp(&b.name));
             let more = seated.len().saturating_sub(MAX_SEAT_ROWS);
+            let elsewhere = (used as usize).saturating_sub(seated.len());
+            let elsewhere = (elsewhere > 0 && n.value.is_some()).then(|| view! {
+                <li data-testid="other-seats"><MarkIcon mark=StatusMark::Applied /> <a href="/fleets">{format::count(elsewhere as u64, "seat")} " in other fleets"</a></li>
+            });
             let free = (max.saturating_sub(used) as usize).min(MAX_SEAT_ROWS.saturating_sub(seated.len())).min(6);
             let rows = seated.into_iter().take(MAX_SEAT_ROWS).map(|n| {
                 let (mark, _) = status_label::for_node(n);
@@ -295,7 +299,7 @@ fn seats(store: AppStore, l: &License) -> impl IntoView + use<> {
                 view! { <li><MarkIcon mark /> <a href=format!("/nodes/{}", n.id)>{n.name.clone()}</a> <span class="grow"></span> <small>{text}</small></li> }
             }).collect_view();
             let empty = (0..free).map(|_| view! { <li><MarkIcon mark=StatusMark::Pending /> <span class="none">"free seat"</span></li> }).collect_view();
-            view! { <ul class="rows seats-list">{rows} {empty}</ul> {(more > 0).then(|| view! { <p class="calm"><a href="/nodes">"and " {format::integer(more as u64)} " more"</a></p> })} }
+            view! { <ul class="rows seats-list">{rows} {elsewhere} {empty}</ul> {(more > 0).then(|| view! { <p class="calm"><a href="/nodes">"and " {format::integer(more as u64)} " more"</a></p> })} }
         })
     };
     let shortest = move || {

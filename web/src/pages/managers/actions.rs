@@ -1,8 +1,8 @@
 //! The actions that add, remove and promote managers, and that transfer leadership.
 
 use crate::data::api::{self, RequestError};
-use crate::data::browser;
 use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt};
+use crate::data::{browser, failover};
 use crate::pure::{clock, format, requirement::Requirement, route};
 use crate::ui::button::{ActionButton, DownloadLink, confirm, run_action};
 use crate::ui::command::CopyableCommand;
@@ -35,17 +35,18 @@ pub fn GroupActions(store: AppStore) -> impl IntoView {
 }
 
 /// After confirmation, transfers leadership to the voter `to`, or by default to the voter with the longest log.
-fn confirm_transfer(store: AppStore, to: Option<String>) {
+fn confirm_transfer(store: AppStore, to: Option<Manager>) {
     let leader = store
         .status
         .with_untracked(|s| s.value.as_ref().and_then(|s| s.leader_name.clone()))
         .unwrap_or_default();
     let target = to
-        .clone()
-        .unwrap_or_else(|| "the most up-to-date voter".to_owned());
+        .as_ref()
+        .map_or("the most up-to-date voter", |to| &to.name)
+        .to_owned();
     let run: AsyncAction = Arc::new(move || {
         let body = match &to {
-            Some(to) => json!({ "to": to }).to_string(),
+            Some(to) => json!({ "to": to.id }).to_string(),
             None => "{}".to_owned(),
         };
         Box::pin(async move {
@@ -92,7 +93,19 @@ fn confirm_remove(store: AppStore, manager: &Manager) {
         _ => "if more do, changes are blocked until one is back. Nodes keep serving.",
     };
     let path = format!("/v1/managers/{}", route::encode(&manager.id));
-    let run = api::removal_action(path, api::Consequences::Shown, format!("{name} removed."));
+    let remove = api::removal_action(path, api::Consequences::Shown, format!("{name} removed."));
+    let next_url = failover::url_after_removal(store, manager);
+    let run: AsyncAction = Arc::new(move || {
+        let removal = remove();
+        let next_url = next_url.clone();
+        Box::pin(async move {
+            let message = removal.await?;
+            if let Some(url) = next_url {
+                failover::switch_to(store, &url);
+            }
+            Ok(message)
+        })
+    });
     confirm(
         store,
         ConfirmPrompt {
@@ -152,7 +165,7 @@ pub fn ManagerMenu(
     };
     let make_leader = move || {
         close();
-        confirm_transfer(store, Some(manager.with_value(|m| m.id.clone())));
+        confirm_transfer(store, Some(manager.get_value()));
     };
     let promote = move || {
         close();
@@ -231,7 +244,7 @@ fn AddManagerDialog(store: AppStore, open: RwSignal<bool>) -> impl IntoView {
         )
     };
     view! {
-        <ModalDialog open title="Add a manager" wide=true>
+        <ModalDialog open title="Add a manager" wide=true ignores_escape=Signal::derive(move || created.with(Option::is_some))>
             {move || match created.get() {
                 None => view! {
                     <p>"It joins as a learner, copies the log, and becomes a voter once it has caught up. " <strong>{voters}</strong></p>

@@ -88,6 +88,9 @@ fn verdict(s: &GroupStatus, behind: Option<(String, u64)>) -> (StatusMark, Strin
         Some((name, n)) if n > 100 => {
             format!(" {name} is {} entries behind.", format::integer(n))
         }
+        _ if s.reachable_voters < s.voters => {
+            " Those that are reachable are up to date.".to_owned()
+        }
         _ => " All are up to date.".to_owned(),
     };
     let quorum_text = format!(

@@ -47,7 +47,7 @@ pub fn LogCell(store: AppStore, page: NodePageState) -> impl IntoView {
         <section class="cell log-cell" aria-labelledby="log-title">
             <div class="cell-head">
                 <h2 id="log-title">"Gateway log"</h2>
-                {move || is_following.get().then(|| view! { <span class="tag"><MarkIcon mark=StatusMark::Live /> "live"</span> })}
+                {move || (is_following.get() && page.log.with(|log| log.value.is_some() && log.failure.is_none())).then(|| view! { <span class="tag"><MarkIcon mark=StatusMark::Live /> "live"</span> })}
                 <span class="grow"></span>
                 <Dropdown label="Level" choices=Signal::stored(choices) chosen=level choose=move |l| level.set(l) />
                 <button type="button" class="link" on:click=move |_| is_following.update(|f| *f = !*f)>{move || if is_following.get() { "Pause" } else { "Resume" }}</button>

@@ -76,14 +76,15 @@ pub fn NodePage(store: AppStore, id: String) -> impl IntoView {
     let events = history::events(store, id.clone());
     let log_node_id = id.clone();
     let log_search = RwSignal::new(String::new());
-    let log = resource::polled::<NodeLog>(store, move || {
-        let lines = if log_search.with(String::is_empty) {
-            LOG_LINES
-        } else {
-            SEARCHED_LOG_LINES
-        };
-        format!("/v1/nodes/{log_node_id}/log?lines={lines}&consistency=stale")
-    });
+    let log =
+        resource::polled_with::<NodeLog>(store, krakend_api::Permission::Inspect, move || {
+            let lines = if log_search.with(String::is_empty) {
+                LOG_LINES
+            } else {
+                SEARCHED_LOG_LINES
+            };
+            format!("/v1/nodes/{log_node_id}/log?lines={lines}&consistency=stale")
+        });
     let page = NodePageState {
         id: StoredValue::new(id),
         node,

@@ -16,6 +16,15 @@ use serde_json::json;
 const MAX_USES_OPTIONS: [(u32, &str); 3] = [(1, "1 node"), (10, "10 nodes"), (100, "100 nodes")];
 const TOKEN_TTL_S: u64 = 86_400;
 
+fn seat_warning(store: AppStore, nodes: u32) -> Option<AnyView> {
+    let license = store.license.read();
+    let license = license.value.as_ref()?;
+    let free = license.max_nodes.saturating_sub(license.seats_used);
+    (nodes > free).then(|| view! {
+        <p data-testid="seat-warning"><strong>{format!("{free} of {} seats are free.", license.max_nodes)}</strong> " A node without a seat waits for one. " <a href="/licence">"See the licence"</a></p>
+    }.into_any())
+}
+
 /// Creates a join token and explains where to save it. The token is shown only once.
 #[component]
 pub fn AddNodeDialog(store: AppStore, open: RwSignal<bool>) -> impl IntoView {
@@ -54,6 +63,7 @@ pub fn AddNodeDialog(store: AppStore, open: RwSignal<bool>) -> impl IntoView {
         let blocked = reason.is_some();
         view! {
             <p>"A node joins with a join token and uses one seat of the licence. The token expires after 24 hours."</p>
+            {move || seat_warning(store, uses.get())}
             <SegmentedControl label="Valid for" choices=MAX_USES_OPTIONS.to_vec() chosen=uses choose=move |n| uses.set(n) />
             <p class="field-note" role="alert">{move || error.get()} {reason}</p>
             <div class="dialog-foot">
@@ -75,7 +85,7 @@ pub fn AddNodeDialog(store: AppStore, open: RwSignal<bool>) -> impl IntoView {
         }
     };
     view! {
-        <ModalDialog open title="Add a node" wide=true>
+        <ModalDialog open title="Add a node" wide=true ignores_escape=Signal::derive(move || created.with(Option::is_some))>
             {move || match created.get() {
                 None => form().into_any(),
                 Some(token) => instructions(token).into_any(),

@@ -92,14 +92,19 @@ fn form(store: AppStore, page: NodesPageState, open: RwSignal<bool>) -> AnyView 
     let total = all.with_value(Vec::len);
     let is_all = move || total > 0 && chosen.with(Vec::len) == total;
     let is_disabled = move || busy.get() || chosen.with(Vec::is_empty);
-    let outcome = move || match remaining.get() {
-        0 => view! { <strong class="bad">"No node would be left to take traffic."</strong> }
+    let are_all_drained =
+        move || chosen.with(|all| !all.is_empty() && all.iter().all(|node| node.is_drained));
+    let outcome = move || {
+        match remaining.get() {
+        _ if are_all_drained() => "These nodes are drained.".into_any(),
+        0 => view! { <strong class="bad">"No node would be left to take traffic after draining."</strong> }
             .into_any(),
         count => format!(
             "{} would still take traffic.",
             format::count(count as u64, "node")
         )
         .into_any(),
+    }
     };
     view! {
         <p>"A drained node fails its health check, so load balancers stop sending it requests. It keeps its seat. The list follows the page\u{2019}s filter."</p>

@@ -4,6 +4,7 @@ mod add;
 mod columns;
 mod drain;
 pub mod row;
+mod seatless;
 mod table;
 
 pub use add::AddNodeDialog;
@@ -97,6 +98,7 @@ pub fn NodesPage(store: AppStore) -> impl IntoView {
     });
     view! {
         <PageHeader store title="Nodes" context=seats actions />
+        {seatless::list(store)}
         {move || match state.get() {
             Err(failure) => view! { <div class="cell">{cell::placeholder(failure.as_ref())}</div> }.into_any(),
             Ok(true) => empty_state(store).into_any(),

@@ -61,7 +61,14 @@ pub fn AddDestinationDialog(
     open: RwSignal<bool>,
     existing: Memo<Option<Vec<Destination>>>,
 ) -> impl IntoView {
-    view! { <ModalDialog open title="Add a destination" wide=true>{dialog_body(store, open, existing)}</ModalDialog> }
+    let signing_key = RwSignal::new(None::<String>);
+    Effect::new(move |_| {
+        if !open.get() {
+            signing_key.set(None);
+        }
+    });
+    let ignores_escape = Signal::derive(move || signing_key.with(Option::is_some));
+    view! { <ModalDialog open title="Add a destination" wide=true ignores_escape>{dialog_body(store, open, existing, signing_key)}</ModalDialog> }
 }
 
 /// Created anew whenever the dialog opens, so that no secret stays in the page.
@@ -69,6 +76,7 @@ fn dialog_body(
     store: AppStore,
     open: RwSignal<bool>,
     existing: Memo<Option<Vec<Destination>>>,
+    signing_key: RwSignal<Option<String>>,
 ) -> impl IntoView {
     let form = DestinationForm {
         name: RwSignal::default(),
@@ -79,11 +87,8 @@ fn dialog_body(
         fleets: RwSignal::default(),
         labels: RwSignal::default(),
     };
-    let (signing_key, error, is_busy) = (
-        RwSignal::new(None::<String>),
-        RwSignal::new(None::<String>),
-        RwSignal::new(false),
-    );
+    let error = RwSignal::new(None::<String>);
+    let is_busy = RwSignal::new(false);
     let replaces = move || {
         existing.with(|all| {
             all.iter()

@@ -47,10 +47,7 @@ const FORMATS: [(&str, &str, &str); 6] = [
 ];
 
 fn destination_path(name: &str) -> String {
-    format!(
-        "/v1/notifications/{}",
-        route::encode(name).replace('/', "%2F")
-    )
+    format!("/v1/notifications/{}", route::encode_segment(name))
 }
 
 #[component]
@@ -114,7 +111,7 @@ fn row(store: AppStore, it: Destination) -> impl IntoView {
         ),
         _ if it.format == "heartbeat" => (StatusMark::Applied, "no errors".to_owned()),
         (_, _, Some(at)) => (StatusMark::Applied, format!("delivered at {}", time(at))),
-        _ => (StatusMark::Pending, "nothing sent yet".to_owned()),
+        _ => (StatusMark::Pending, "no incident sent yet".to_owned()),
     };
     let filter = match it.format.as_str() {
         "heartbeat" => "each minute".to_owned(),

@@ -20,6 +20,11 @@ pub fn VerdictCell(store: AppStore) -> impl IntoView {
     let verdict = Memo::new(move |_| current_verdict(store));
     let incident = Memo::new(move |_| verdict.with(|it| it.as_ref()?.incident.clone()));
     let incident_url = Memo::new(move |_| incident.with(|it| it.as_ref().map(incident::page_url)));
+    // A problem becomes an incident only once it has lasted.
+    let link_label = move || match incident.with(|shown| shown.as_ref()?.id) {
+        Some(_) => "Open the incident",
+        None => "Show where",
+    };
     view! {
         <section class="cell verdict-cell" class:bad=move || verdict.get().is_some_and(|v| v.severity == VerdictSeverity::Bad) aria-live="polite">
             {move || match verdict.get() {
@@ -37,7 +42,7 @@ pub fn VerdictCell(store: AppStore) -> impl IntoView {
                 }
             }}
             {move || incident_url.get().map(|href| view! {
-                <div class="actions"><RemedyButtons store incident /> <a class="button small" href=href data-testid="open-incident">"Open the incident"</a></div>
+                <div class="actions"><RemedyButtons store incident /> <a class="button small" href=href data-testid="open-incident">{link_label}</a></div>
             })}
         </section>
     }
@@ -61,6 +66,12 @@ fn link_node_names(store: AppStore, line: &str) -> AnyView {
 }
 
 fn current_verdict(store: AppStore) -> Option<HealthVerdict> {
+    if store
+        .newest
+        .with(|newest| newest.value.is_none() && newest.failure.is_none())
+    {
+        return None;
+    }
     let config_status = store.config_status();
     let requests_per_s = store.live_metrics.get().requests_per_s;
     let fleet = store.fleet_name.get();

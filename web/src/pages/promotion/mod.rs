@@ -143,6 +143,7 @@ fn serving_line(store: AppStore, fleet: &str, serving: &ServingSource) -> AnyVie
             <a href=review_url(fleet, &serving.change)><code>{serving.label()}</code></a>
             <span class=class>{serving.verification.describe()}</span>
             {rollback.map(|origin| view! { <span class="tag bad">{format!("rolled back in {origin}")}</span> })}
+            {Vec::from_iter(serving.outdated_variables.iter().map(|name| view! { <span class="tag warn">{format!("old {name}")}</span> }))}
             <span class="calm">{age}</span>
         </p>
     }

@@ -50,7 +50,7 @@ async fn preview(
     for warning in preview
         .warnings
         .iter()
-        .filter(|warning| warning.pointer.is_empty())
+        .filter(|warning| warning.pointer.is_empty() && warning.code != "undeclared-loss")
     {
         let text = format!("{}.", warning.message);
         if consequences.iter().all(|(_, shown)| *shown != text) {
@@ -86,19 +86,20 @@ async fn preview(
             .iter()
             .any(|listed| listed.name == fleet && listed.has_policy)
     });
-    confirm_with_options(
-        store,
-        prompt,
-        draft_review::declaration_choices(&preview.diff, is_staged),
-    );
+    let mut choices = draft_review::declaration_choices(&preview.diff, is_staged);
+    choices.extend(draft_review::retry_choice(&preview.warnings));
+    confirm_with_options(store, prompt, choices);
     Ok(())
 }
 
 fn promote_action(store: AppStore, path: String, request: &PromotionRequest) -> AsyncAction {
     let body = json!(request).to_string();
     Arc::new(move || {
-        let expected = store.checked_options.get_untracked().join(",");
-        let url = route::build_url(&path, &[("expect", &expected)]);
+        let declared = draft_review::Declarations::of(&store.checked_options.get_untracked());
+        let url = route::build_url(
+            &path,
+            &[("expect", &declared.expect), ("retry", declared.retry)],
+        );
         let body = body.clone();
         Box::pin(async move {
             let response = api::write(Method::POST, &url, Some(&body), &[]).await?;

@@ -1,6 +1,6 @@
 //! The list of the reasons why calls to backends have failed, and why the gateway has rejected requests.
 
-use crate::data::store::RemoteData;
+use crate::data::store::{AppStore, RemoteData};
 use crate::pure::{format, request_search};
 use crate::ui::cell;
 use krakend_api::{BackendFailure, BackendFailureReport, RejectedRequests};
@@ -10,7 +10,10 @@ const COLLAPSED_CAUSES: usize = 4;
 
 /// The most frequent causes, with a button for the others.
 #[component]
-pub fn CauseList(failures: RwSignal<RemoteData<BackendFailureReport>>) -> impl IntoView {
+pub fn CauseList(
+    store: AppStore,
+    failures: RwSignal<RemoteData<BackendFailureReport>>,
+) -> impl IntoView {
     let is_expanded = RwSignal::new(false);
     let hidden = Memo::new(move |_| {
         failures.with(|it| {
@@ -27,9 +30,11 @@ pub fn CauseList(failures: RwSignal<RemoteData<BackendFailureReport>>) -> impl I
         };
         let causes = (list.failures.iter().map(failure_item))
             .chain(list.rejections.iter().map(rejection_item));
+        let missing = super::missing_text(store, list.complete_from.as_deref());
         view! {
-            {list.failures.is_empty().then(|| view! { <p class="text">"No call to a backend has failed."</p> })}
+            {(list.failures.is_empty() && missing.is_none()).then(|| view! { <p class="text">"No call to a backend has failed."</p> })}
             <ul class="causes" data-testid="causes">{causes.take(limit).collect_view()}</ul>
+            {missing.map(|text| view! { <p class="text" data-testid="samples-missing">{text}</p> })}
             {request_search::skipped_text(&list.skipped_nodes).map(|text| view! { <p class="text">{text}</p> })}
         }
     };

@@ -45,6 +45,8 @@ fn query_param(store: AppStore, key: &'static str) -> Memo<String> {
 pub fn RequestsPage(store: AppStore) -> impl IntoView {
     let scope = Memo::new(move |_| store.location.with(RequestScope::from_location));
     let (text, outcome) = (query_param(store, "q"), query_param(store, "only"));
+    // Causes are counted by path, so only the samples have a method.
+    let method = query_param(store, "method");
     let refreshes = RwSignal::new(0_u32);
     let search_url = move |path: &str, others: &[(&str, &str)]| {
         let (fleet, refreshes) = (store.fleet_name.get(), refreshes.get().to_string());
@@ -61,17 +63,22 @@ pub fn RequestsPage(store: AppStore) -> impl IntoView {
     };
     let failures =
         resource::once::<BackendFailureReport>(store, move || search_url("/v1/failures", &[]));
-    let requests = resource::once::<RequestSearchResult>(store, move || {
-        let flag = |name: &str| if outcome.get() == name { "true" } else { "" };
-        search_url(
-            "/v1/requests",
-            &[
-                ("search", &text.get()),
-                ("failed", flag("failed")),
-                ("slow", flag("slow")),
-            ],
-        )
-    });
+    let requests = resource::once_with::<RequestSearchResult>(
+        store,
+        krakend_api::Permission::Inspect,
+        move || {
+            let flag = |name: &str| if outcome.get() == name { "true" } else { "" };
+            search_url(
+                "/v1/requests",
+                &[
+                    ("search", &text.get()),
+                    ("method", &method.get()),
+                    ("failed", flag("failed")),
+                    ("slow", flag("slow")),
+                ],
+            )
+        },
+    );
     let selection = Selection {
         request: RwSignal::new(None),
         opener: StoredValue::new_local(None),
@@ -91,7 +98,7 @@ pub fn RequestsPage(store: AppStore) -> impl IntoView {
                 <Show when=move || text.with(String::is_empty)>
                     <section class="cell" aria-labelledby="causes-title">
                         <div class="cell-head"><h2 id="causes-title">"Why requests failed"</h2></div>
-                        <CauseList failures />
+                        <CauseList store failures />
                     </section>
                 </Show>
                 {move || requests.with(|it| match &it.value {
@@ -111,6 +118,7 @@ fn RequestsToolbar(
     text: Memo<String>,
     outcome: Memo<String>,
 ) -> impl IntoView {
+    let method = query_param(store, "method");
     let typed = RwSignal::new(String::new());
     Effect::new(move |_| typed.set(text.get()));
     let search = move |text: String| {
@@ -139,13 +147,15 @@ fn RequestsToolbar(
             <SearchField placeholder="Path, request id or client" text=typed change=search />
             <Dropdown label="Requests" choices=Signal::stored(choices.to_vec()) chosen=outcome choose=move |it: String| navigation::update_query(store, &[("only", &it)]) />
             {move || scope.with(|it| it.filters().map(filter_button).collect_view())}
+            {move || (!method.read().is_empty()).then(|| filter_button(("method", &method.get())))}
         </div>
     }
 }
 
 fn table(store: AppStore, list: &RequestSearchResult, selection: Selection) -> AnyView {
     let note = match (list.requests.is_empty(), list.has_more) {
-        (true, _) => "No failed or slow request of the last day matches. ",
+        (true, _) if list.complete_from.is_some() => "No sample matches. ",
+        (true, _) => "No failed or slow request matches. ",
         (false, true) => "Older requests match too: narrow the search. ",
         (false, false) => "",
     };
@@ -161,9 +171,18 @@ fn table(store: AppStore, list: &RequestSearchResult, selection: Selection) -> A
             </tr></thead>
             <tbody>{list.requests.iter().map(|it| row(store, it, selection)).collect_view()}</tbody>
         </table>
-        <div class="cell more-rows">{note} {request_search::skipped_text(&list.skipped_nodes)}</div>
+        <div class="cell more-rows">{note} {missing_text(store, list.complete_from.as_deref())} " " {request_search::skipped_text(&list.skipped_nodes)}</div>
     }
     .into_any()
+}
+
+fn missing_text(store: AppStore, complete_from: Option<&str>) -> Option<String> {
+    let time = store
+        .zone()
+        .format_datetime(clock::parse(complete_from?)?, store.now_ms());
+    Some(format!(
+        "Samples from before {time} are missing: they last a day, and a restart can lose them. Traffic counts all requests."
+    ))
 }
 
 fn row(store: AppStore, request: &RequestSample, selection: Selection) -> AnyView {

@@ -2,7 +2,7 @@
 
 mod grant_form;
 
-use super::configuration::{context, tabs};
+use super::configuration::{confirm_undo, context, tabs};
 use crate::data::store::{AppStore, ConfirmPrompt};
 use crate::data::{api, navigation, resource};
 use crate::pure::{requirement::Requirement, route};
@@ -85,7 +85,7 @@ pub fn team_filter(store: AppStore, teams: Memo<Vec<Team>>) -> AnyView {
 }
 
 pub fn team_path(store: AppStore, name: &str, rest: &str) -> String {
-    untrack(|| store.fleet_path(&format!("teams/{}{rest}", route::encode(name))))
+    untrack(|| store.fleet_path(&format!("teams/{}{rest}", route::encode_segment(name))))
 }
 
 #[component]
@@ -163,8 +163,8 @@ fn row(store: AppStore, team: Team, edit: Callback<Option<Team>>) -> AnyView {
             <td class="hide-phone wraps">{required}</td>
             <td class="c-menu">
                 <ActionButton store label="Roll back" needs={Requirement::for_owner(Permission::Publish, Some(&team.name))} class="small" blocked testid="roll-back-team" run=move || confirm_rollback(store, &stored.get_value()) />
-                <ActionButton store label="Edit" needs=Permission::Administer class="small hide-phone" testid="edit-team" run=move || edit.run(Some(stored.get_value())) />
-                <ActionButton store label="Remove" needs=Permission::Administer class="danger small hide-phone" testid="remove-team" run=move || confirm_removal(store, &stored.get_value().name) />
+                <ActionButton store label="Edit" needs=Permission::Administer class="small" testid="edit-team" run=move || edit.run(Some(stored.get_value())) />
+                <ActionButton store label="Remove" needs=Permission::Administer class="danger small" testid="remove-team" run=move || confirm_removal(store, &stored.get_value().name) />
             </td>
         </tr>
     }
@@ -200,16 +200,27 @@ fn confirm_rollback(store: AppStore, team: &Team) {
             format!("{name} is rolled back."),
         ),
     };
-    confirm(store, prompt);
+    confirm_undo(
+        store,
+        Some(name.clone()),
+        team.roll_back_to.unwrap_or_default(),
+        prompt,
+    );
 }
 
 fn confirm_removal(store: AppStore, name: &str) {
     let prompt = ConfirmPrompt {
         title: format!("Remove the team {name}?"),
-        consequences: vec![(
-            "Its endpoints belong to the platform again.".to_owned(),
-            "They serve until a version without them is published.".to_owned(),
-        )],
+        consequences: vec![
+            (
+                "Its endpoints belong to the platform again.".to_owned(),
+                "They serve until a version without them is published.".to_owned(),
+            ),
+            (
+                "Its tokens, its sign-in rules and its list of changes are deleted.".to_owned(),
+                "Its versions, its events and the audit trail stay.".to_owned(),
+            ),
+        ],
         required_input: None,
         cancel_label: "Keep it".to_owned(),
         confirm_label: "Remove it".to_owned(),

@@ -149,6 +149,7 @@ pub fn CreateTokenDialog(store: AppStore, open: RwSignal<bool>) -> impl IntoView
             busy.set(false);
             form.fleets.set(Vec::new());
             form.team.set(String::new());
+            form.rights.set(Rights::Role(Role::Viewer));
         }
     });
     let create = move |_| {
@@ -170,7 +171,7 @@ pub fn CreateTokenDialog(store: AppStore, open: RwSignal<bool>) -> impl IntoView
         });
     };
     view! {
-        <ModalDialog open title="Create a token" wide=true>
+        <ModalDialog open title="Create a token" wide=true ignores_escape=Signal::derive(move || created.with(Option::is_some))>
             {move || match created.get() {
                 None => view! {
                     <label for="token-name">"Name"</label>

@@ -13,7 +13,9 @@ use leptos::prelude::*;
 /// Lists the join tokens, with the usable ones first.
 #[component]
 pub fn JoinTokens(store: AppStore) -> impl IntoView {
-    let list = resource::polled(store, || "/v1/join-tokens?consistency=stale".to_owned());
+    let list = resource::polled_with(store, Permission::Administer, || {
+        "/v1/join-tokens?consistency=stale".to_owned()
+    });
     view! {
         <section class="cell flush" aria-labelledby="join-title">
             <div class="cell-head"><h2 id="join-title">"Join tokens"</h2> <span class="context">"for new nodes and managers"</span></div>

@@ -41,10 +41,10 @@ const RIGHTS: [(&str, &str); 8] = [
 /// The page that lists, creates and revokes tokens.
 #[component]
 pub fn TokensPage(store: AppStore) -> impl IntoView {
-    let list = resource::polled::<TokenList>(store, || {
+    let list = resource::polled_with::<TokenList>(store, Permission::Administer, || {
         "/v1/tokens?exchanged=false&consistency=stale".to_owned()
     });
-    let signed_in = resource::polled::<TokenList>(store, || {
+    let signed_in = resource::polled_with::<TokenList>(store, Permission::Administer, || {
         "/v1/tokens?exchanged=true&limit=200&consistency=stale".to_owned()
     });
     let signed_in = move || signed_in.with(|list| signed_in_section(store, list.value.as_ref()?));

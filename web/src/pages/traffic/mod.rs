@@ -13,7 +13,6 @@ use crate::data::resource;
 use crate::data::selection::step_param;
 use crate::data::store::{AppStore, RemoteData};
 use crate::pages::teams::{fleet_teams, selected_team, team_filter};
-use crate::pure::endpoints::{self, ConfiguredEndpoint};
 use crate::pure::heat::{self, HeatmapMetric};
 use crate::pure::route::{self, PageLocation};
 use crate::pure::{catalog, clock, format, series};
@@ -21,7 +20,7 @@ use crate::ui::control::{Dropdown, TimeRangePicker};
 use crate::ui::heat::{HeatStrip, WIDTH};
 use crate::ui::interaction::RowOrderStabilizer;
 use crate::ui::layout::PageHeader;
-use krakend_api::{SeriesPoint, Statistics, Version};
+use krakend_api::{SeriesPoint, Statistics};
 use leptos::prelude::*;
 
 const COLLAPSED_ENDPOINTS: usize = 12;
@@ -46,14 +45,12 @@ struct TrafficPageState {
     /// The endpoint or the backend that the URL filters by. Each is empty if unset.
     endpoint: Memo<String>,
     backend: Memo<String>,
-    /// The selected endpoint's definition in the newest version, which lists its backends.
-    configured_endpoint: Memo<Option<ConfiguredEndpoint>>,
     all_endpoints: RwSignal<bool>,
     all_backends: RwSignal<bool>,
 }
 
-/// Fetches the statistics that the URL selects. Only tables need the version's document.
-fn load(store: AppStore, has_tables: bool) -> TrafficPageState {
+/// Fetches the statistics that the URL selects.
+fn load(store: AppStore) -> TrafficPageState {
     let query_param = move |key: &'static str| {
         let read = move |location: &PageLocation| location.get(key).unwrap_or_default().to_owned();
         Memo::new(move |_| store.location.with(read))
@@ -87,7 +84,7 @@ fn load(store: AppStore, has_tables: bool) -> TrafficPageState {
         };
         let team = team.get();
         let has_endpoint_filter = endpoint.with(|it| !it.is_empty());
-        let top = if has_endpoint_filter || all_endpoints.get() || all_backends.get() {
+        let top = if all_endpoints.get() || all_backends.get() {
             MAX_TOP
         } else {
             DEFAULT_TOP
@@ -123,22 +120,6 @@ fn load(store: AppStore, has_tables: bool) -> TrafficPageState {
         let calls = !backend.with(String::is_empty);
         statistics.with(|s| s.value.as_ref().map(|s| series::chart_statistics(s, calls)))
     });
-    let document = resource::once::<Version>(store, move || {
-        if endpoint.with(String::is_empty) || !has_tables {
-            String::new()
-        } else {
-            store.newest_version_url()
-        }
-    });
-    let configured_endpoint = Memo::new(move |_| {
-        let is_selected =
-            |it: &ConfiguredEndpoint| it.path == endpoint.get() && it.method == method.get();
-        document.with(|d| {
-            endpoints::from_document(&d.value.as_ref()?.document)
-                .into_iter()
-                .find(is_selected)
-        })
-    });
     TrafficPageState {
         statistics,
         chart_statistics,
@@ -149,7 +130,6 @@ fn load(store: AppStore, has_tables: bool) -> TrafficPageState {
         order,
         endpoint,
         backend,
-        configured_endpoint,
         all_endpoints,
         all_backends,
     }
@@ -167,13 +147,13 @@ fn charts_row(store: AppStore, page: TrafficPageState) -> AnyView {
 
 /// The charts of the endpoint that the URL names.
 pub fn endpoint_charts(store: AppStore) -> AnyView {
-    charts_row(store, load(store, false))
+    charts_row(store, load(store))
 }
 
 /// The page that shows the fleet's traffic by endpoint and backend.
 #[component]
 pub fn TrafficPage(store: AppStore) -> impl IntoView {
-    let page = load(store, true);
+    let page = load(store);
     let TrafficPageState {
         statistics,
         endpoint,
@@ -228,6 +208,7 @@ pub fn TrafficPage(store: AppStore) -> impl IntoView {
     .into_any();
     view! {
         <PageHeader store title="Traffic" context actions />
+        {move || coverage_text(store, page).map(|text| view! { <p class="cell text" data-testid="coverage">{text}</p> })}
         {charts_row(store, page)}
         <div class="row row-traffic">
             <table::EndpointsCell store page />
@@ -237,6 +218,35 @@ pub fn TrafficPage(store: AppStore) -> impl IntoView {
             </div>
         </div>
     }
+}
+
+/// Says which period the numbers cover, if it is not the chosen one.
+fn coverage_text(store: AppStore, page: TrafficPageState) -> Option<String> {
+    let data = page.statistics.read();
+    let statistics = data.value.as_ref()?;
+    let time = |at| store.zone().format_datetime(at, store.now_ms());
+    let from = clock::parse(&statistics.from)?;
+    let to = clock::parse(&statistics.to)?;
+    let mut sentences = Vec::new();
+    if let Some((chosen_from, chosen_to)) = page.custom_range.get()
+        && (chosen_from - from >= 60_000 || (chosen_to - to).abs() >= 60_000)
+    {
+        sentences.push(format!(
+            "Older statistics are stored by the hour, so this page covers {} to {}.",
+            time(from),
+            time(to)
+        ));
+    }
+    let details_from = statistics.detail.endpoints_from.as_deref();
+    if let Some(since) = details_from.and_then(clock::parse)
+        && since - from > 2 * 60_000
+    {
+        sentences.push(format!(
+            "A node's endpoints and backends are known only since {}.",
+            time(since)
+        ));
+    }
+    (!sentences.is_empty()).then(|| sentences.join(" "))
 }
 
 /// Returns the ids and names of the fleet's nodes, and of removed nodes that still have statistics.

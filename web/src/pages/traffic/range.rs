@@ -45,8 +45,8 @@ pub fn CustomRangePicker(store: AppStore, named: Memo<Option<(i64, i64)>>) -> im
         )
     };
     view! {
-        <button type="button" class="button hide-phone" data-testid="between" title="Custom time range" aria-pressed=move || named.get().is_some().to_string() aria-haspopup="dialog" on:click=move |_| open.set(true)>
-            {label} <IconView icon=IconName::Down />
+        <button type="button" class="button" data-testid="between" title="Custom time range" aria-pressed=move || named.get().is_some().to_string() aria-haspopup="dialog" on:click=move |_| open.set(true)>
+            <span class="hide-phone">{label}</span> <IconView icon=IconName::Down />
         </button>
         <ModalDialog open title="Custom time range" omits_fleet=true>
             <CustomRangeForm store named open />

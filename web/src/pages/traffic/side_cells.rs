@@ -23,13 +23,14 @@ fn collapsed_rows(s: &Statistics) -> usize {
 
 #[component]
 pub(super) fn BackendsCell(store: AppStore, page: TrafficPageState) -> impl IntoView {
-    let description = move || match (
-        page.endpoint.with(String::is_empty),
-        page.configured_endpoint.get(),
-    ) {
-        (true, _) => None,
-        (false, Some(_)) => Some("of this endpoint, with calls from others"),
-        (false, None) => Some("of all endpoints"),
+    let description = move || {
+        let is_narrowed = (page.statistics)
+            .with(|data| Some(data.value.as_ref()?.detail.backends_of_endpoint))?;
+        match (page.endpoint.with(String::is_empty), is_narrowed) {
+            (true, _) => None,
+            (false, true) => Some("of this endpoint, with calls from others"),
+            (false, false) => Some("of all endpoints"),
+        }
     };
     view! {
         <section class="cell flush backends" aria-labelledby="backends-title"
@@ -40,10 +41,6 @@ pub(super) fn BackendsCell(store: AppStore, page: TrafficPageState) -> impl Into
                 let seconds = series::covered_seconds(s, store.now_ms());
                 let query = store.location.with_untracked(|location| location.query.clone());
                 let mut backends = s.backends.clone();
-                let configured = page.configured_endpoint.get();
-                if let Some(endpoint) = &configured {
-                    backends.retain(|it| endpoint.calls(it));
-                }
                 let key = |it: &BackendTotals| format!("{}{}", it.host, it.url_pattern);
                 page.backends.arrange(&mut backends, key, page.order.get(), &s.to);
                 let limit = collapsed_rows(s);
@@ -59,10 +56,7 @@ pub(super) fn BackendsCell(store: AppStore, page: TrafficPageState) -> impl Into
                         latency(b.latency.p99_ms),
                     ],
                 );
-                let all = match configured {
-                    Some(_) => backends.len(),
-                    None => backends.len().max(s.detail.backends as usize),
-                };
+                let all = backends.len().max(s.detail.backends as usize);
                 view! { {table} {show_more(page.all_backends, all.saturating_sub(limit), "backend")} }
             })}
         </section>
@@ -73,17 +67,28 @@ pub(super) fn BackendsCell(store: AppStore, page: TrafficPageState) -> impl Into
 pub(super) fn ErrorsCell(store: AppStore, page: TrafficPageState) -> impl IntoView {
     let all = RwSignal::new(false);
     let range = move || {
+        // Statistics do not link a request's status to a backend.
+        let scope = if page.backend.read().is_empty() {
+            ""
+        } else {
+            " to any backend"
+        };
         format!(
-            "requests in {}",
+            "requests{scope} in {}",
             format::duration(
                 i64::from(range::effective_range(store, page.custom_range.get()).1) * 1000
             )
         )
     };
     let requests_url = move || {
-        store
-            .location
-            .with(|it| RequestScope::from_location(it).url("/requests", &[]))
+        let from = (page.statistics).with(|data| Some(data.value.as_ref()?.from.clone()));
+        store.location.with(|location| {
+            let scope = RequestScope::from_traffic_page(location, &from.unwrap_or_default());
+            scope.url(
+                "/requests",
+                &[("method", location.get("method").unwrap_or_default())],
+            )
+        })
     };
     view! {
         <section class="cell" aria-labelledby="top-errors-title">

@@ -3,7 +3,6 @@
 use super::FormState;
 use crate::data::{browser, navigation};
 use crate::pages::configuration::check::severity_style;
-use crate::pages::teams::{selected_team, team_filter};
 use crate::pure::endpoint_form::{self, EndpointRow};
 use crate::pure::{format, route};
 use crate::ui::control::SearchField;
@@ -22,21 +21,13 @@ pub fn endpoint_list(form: FormState) -> AnyView {
             .location
             .with(|it| it.get("q").unwrap_or_default().to_owned())
     });
-    let team = selected_team(store);
+    let team = form.draft.team;
     let rows = Memo::new(move |_| {
         let rows = |document| endpoint_form::rows(document, &filter.get());
-        let mut rows = form
-            .document
+        form.document
             .read()
             .as_ref()
-            .map_or_else(|_| Vec::new(), rows);
-        let teams = form.draft.teams.read();
-        if let Some(owner) = teams.iter().find(|known| known.name == *team.read()) {
-            // A link may have chosen another team's endpoint.
-            let chosen = store.query_param("endpoint").parse().ok();
-            rows.retain(|row| owner.grant.owns(&row.path) || chosen == Some(row.index));
-        }
-        rows
+            .map_or_else(|_| Vec::new(), rows)
     });
     let shown = move || {
         let selected = form.selected.get();
@@ -61,7 +52,7 @@ pub fn endpoint_list(form: FormState) -> AnyView {
             &[
                 ("endpoint", endpoint),
                 ("q", &filter.get()),
-                ("team", &team.get()),
+                ("team", &team.get_value().unwrap_or_default()),
             ],
         )
     };
@@ -105,11 +96,10 @@ pub fn endpoint_list(form: FormState) -> AnyView {
         <nav class="endpoint-list" aria-label="Endpoints">
             <div class="endpoint-list-head">
                 <SearchField placeholder="Filter endpoints" text=filter change=move |text: String| navigation::update_query(store, &[("q", &text)]) />
-                {team_filter(store, form.draft.teams)}
                 <button type="button" class="button add" data-testid="add-endpoint" on:click=move |_| form.add_endpoint()>"Add endpoint"</button>
             </div>
             <ul on:keydown=move_focus>
-                <li><a class="row-link" href=move || link("all") data-testid="all-endpoints" aria-current=move || form.selected.get().is_none().then_some("true")>"Settings for all endpoints"</a></li>
+                {team.read_value().is_none().then(|| view! { <li><a class="row-link" href=move || link("all") data-testid="all-endpoints" aria-current=move || form.selected.get().is_none().then_some("true")>"Settings for all endpoints"</a></li> })}
                 <For each=shown key=|row| format!("{} {} {}", row.index, row.method, row.path) children=item />
             </ul>
             {move || footer().map(|text| view! { <p class="list-note">{text}</p> })}

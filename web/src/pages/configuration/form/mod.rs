@@ -3,7 +3,6 @@
 mod field;
 mod list;
 mod section;
-mod team;
 mod trial;
 
 use super::draft::EditorDraft;
@@ -128,10 +127,14 @@ impl FormState {
 
     fn add_endpoint(self) {
         let index = untrack(|| self.count(&endpoints_path()));
-        if self.edit(
-            &endpoints_path(),
-            &JsonEdit::Append(endpoint_form::new_endpoint()),
-        ) {
+        let mut endpoint = endpoint_form::new_endpoint();
+        let teams = self.draft.teams.get_untracked();
+        let name = self.draft.team.get_value();
+        let owner = teams.iter().find(|team| Some(&team.name) == name.as_ref());
+        if let Some(prefix) = owner.and_then(|owner| owner.grant.prefixes.first()) {
+            endpoint["endpoint"] = format!("{prefix}/").into();
+        }
+        if self.edit(&endpoints_path(), &JsonEdit::Append(endpoint)) {
             let index_text = index.to_string();
             navigation::update_query(
                 self.store,
@@ -173,20 +176,13 @@ impl FormState {
     }
 
     /// Other pages name an endpoint by its route, because they do not know its position in the draft.
-    /// Without one, a team's first endpoint is selected.
     fn select_linked_endpoint(self) {
         Effect::new(move |_| {
-            if !self.store.query_param("endpoint").is_empty() {
+            let route = self.store.query_param("route");
+            if route.is_empty() || !self.store.query_param("endpoint").is_empty() {
                 return;
             }
-            let route = self.store.query_param("route");
-            let team = self.store.query_param("team");
-            let teams = self.draft.teams.read();
-            let owner = teams.iter().find(|known| known.name == team);
             let is_wanted = |row: &&EndpointRow| {
-                if route.is_empty() {
-                    return owner.is_some_and(|owner| owner.grant.owns(&row.path));
-                }
                 route == row.path || route == format!("{} {}", row.method, row.path)
             };
             let rows = self
@@ -196,9 +192,14 @@ impl FormState {
                 .ok()
                 .map(|document| endpoint_form::rows(document, ""));
             if let Some(row) = rows.iter().flatten().find(is_wanted) {
+                let team = self.draft.team.get_value().unwrap_or_default();
                 navigation::update_query(
                     self.store,
-                    &[("endpoint", &row.index.to_string()), ("route", "")],
+                    &[
+                        ("endpoint", &row.index.to_string()),
+                        ("route", ""),
+                        ("team", &team),
+                    ],
                 );
             }
         });
@@ -253,6 +254,7 @@ pub fn EndpointForm(store: AppStore, draft: EditorDraft) -> impl IntoView {
                     {move || undo_notice(form)}
                     {move || match form.selected.get() {
                         Some(index) => untrack(|| section::endpoint(form, index)),
+                        None if draft.team.read_value().is_some() => view! { <p class="cell calm">"Choose an endpoint, or add one. The settings for all endpoints belong to the platform."</p> }.into_any(),
                         None => untrack(|| section::service(form)),
                     }}
                 </div>

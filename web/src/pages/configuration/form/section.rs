@@ -1,13 +1,9 @@
 //! The form's sections: the service, an endpoint, its backends, and the features of each.
 
-use super::team::owner_notice;
 use super::trial::trial_form;
 use super::{FormState, field};
+use crate::pure::endpoint_form::{self, endpoints_path};
 use crate::pure::json_edit::{JsonEdit, JsonPath, member};
-use crate::pure::{
-    endpoint_form::{self, endpoints_path},
-    requirement::Requirement,
-};
 use crate::ui::button::ActionButton;
 use crate::ui::dialog::ModalDialog;
 use krakend_api::{FormatNamespace, Permission};
@@ -40,7 +36,6 @@ pub fn endpoint(form: FormState, index: usize) -> AnyView {
             member(endpoint, name).as_str().map(str::to_owned)
         })
     };
-    let owner = Memo::new(move |_| form.owner(&text("endpoint")?));
     let is_trying = RwSignal::new(false);
     let trial = move || {
         let method = text("method").unwrap_or_else(|| "GET".to_owned());
@@ -57,10 +52,9 @@ pub fn endpoint(form: FormState, index: usize) -> AnyView {
             <h2 class="mono" data-testid="form-title">{title}</h2>
             <span class="grow"></span>
             <button type="button" class="link" data-testid="show-in-editor" on:click=move |_| form.show_in_editor(&path.get_value())>"Show in editor"</button>
-            <ActionButton store=form.store label="Try" needs={Requirement::for_any_owner(Permission::Publish)} class="small" testid="try-endpoint" run=move || is_trying.set(true) />
+            <ActionButton store=form.store label="Try" needs={form.draft.needs(Permission::Publish)} class="small" testid="try-endpoint" run=move || is_trying.set(true) />
             <button type="button" class="button danger small" data-testid="remove-endpoint" on:click=move |_| form.remove(&path.get_value(), untrack(title))>"Remove"</button>
         </div>
-        {move || owner.get().map(|owner| owner_notice(form, owner))}
         <ModalDialog open=is_trying title=Signal::derive(move || format!("Try {}", title())) wide=true>{untrack(trial)}</ModalDialog>
         {fields(form, &own, "endpoint")}
         {backends(form, own.key("backend"))}

@@ -2,7 +2,6 @@
 
 use super::FormState;
 use crate::data::api;
-use crate::pages::configuration::team_publish::team_document;
 use crate::pure::{format, request_search, team};
 use crate::ui::form::{DialogSubmission, lines_field, text_field};
 use krakend_api::{TrialRequest, TrialResult};
@@ -11,7 +10,7 @@ use serde_json::json;
 
 pub fn trial_form(form: FormState, open: RwSignal<bool>, method: String, path: String) -> AnyView {
     let submission = DialogSubmission::new(form.store, open);
-    let target = RwSignal::new(path.clone());
+    let target = RwSignal::new(path);
     let headers = RwSignal::new(String::new());
     let body = RwSignal::new(String::new());
     let result = RwSignal::new(None::<TrialResult>);
@@ -44,10 +43,8 @@ pub fn trial_form(form: FormState, open: RwSignal<bool>, method: String, path: S
             "body": body.get_untracked(),
             "confirm_unsafe": !is_safe,
         });
-        // The platform's document would get the team's serving endpoints in place of these.
-        if let Some(owner) = untrack(|| form.owner(&path)) {
-            request["document"] = untrack(|| team_document(form.draft, &owner)).into();
-            request["team"] = owner.name.into();
+        if let Some(team) = form.draft.team.get_value() {
+            request["team"] = team.into();
         }
         result.set(None);
         let show = move |response: String| {
