@@ -104,10 +104,11 @@ async fn versions_are_compared_rolled_back_and_exported_and_a_conflict_is_readab
         .await?;
     assert_eq!(same.status.as_u16(), 304);
 
-    let rollout = group.get(0, "/v1/fleets/default/rollout?wait=5s").await?;
+    let rollout = group.get(0, "/v1/fleets/default/rollout?wait=1s").await?;
     assert_eq!(
         (&rollout["version"], &rollout["state"]),
-        (&json!(4), &json!("complete"))
+        (&json!(4), &json!("in_progress")),
+        "no node has tried it"
     );
     Ok(())
 }

@@ -173,8 +173,7 @@ async fn failed_content_is_refused(page: &DashboardPage<'_>, dir: &Path, text: &
     page.click("confirm").await?;
     page.wait_for_text("progress", "Published v3").await?;
     open_publish_dialog(page, text).await?;
-    page.click("confirm").await?;
-    page.wait_for_match("dialog[open] [role=alert]", "rollout retry")
+    page.wait_for_match("dialog[open] .choice", "Retry this content")
         .await?;
     page.screenshot(&dir.join("rollout-refused.png"), DESKTOP_SIZE, "light")
         .await

@@ -26,18 +26,15 @@ async fn add_a_team(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
         .await
 }
 
-async fn try_and_publish_an_edit(
-    page: &DashboardPage<'_>,
-    dir: &Path,
-    fleet: &TestFleet,
-) -> Result<()> {
-    let mut edited = fleet.document("first");
-    edited["endpoints"][0] = endpoint("/users/{id}", "/orders/{id}");
-    page.open("/configuration/editor", "Configuration").await?;
+async fn try_and_publish_an_edit(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
+    let edited = json!({"endpoints": [endpoint("/users/{id}", "/orders/{id}")]});
+    page.open("/configuration/editor?team=users", "Configuration")
+        .await?;
+    page.wait_for_editor_text("/users/{id}").await?;
     page.paste_draft(&edited.to_string()).await?;
     page.open("/configuration/endpoints?team=users", "Configuration")
         .await?;
-    let has_one_endpoint = "return document.querySelectorAll('.endpoint-list li').length === 2";
+    let has_one_endpoint = "return document.querySelectorAll('.endpoint-list li').length === 1";
     page.wait_until("only the team's endpoint is listed", has_one_endpoint)
         .await?;
     page.screenshot_and_audit(dir, "team-endpoints").await?;
@@ -52,7 +49,7 @@ async fn try_and_publish_an_edit(
         "document.querySelector('dialog[open]').close(); return true",
     )
     .await?;
-    page.click("publish-team").await?;
+    page.click("publish").await?;
     page.wait_for_match("dialog[open]", "GET /users/").await?;
     page.click("confirm").await?;
     page.wait_until(
@@ -66,7 +63,7 @@ async fn run_all_checks(page: &DashboardPage<'_>, dir: &Path, fleet: &TestFleet)
     fleet.run("fleets policy --verify 0s --approval", 0).await?;
     page.sign_in().await?;
     add_a_team(page, dir).await?;
-    try_and_publish_an_edit(page, dir, fleet).await?;
+    try_and_publish_an_edit(page, dir).await?;
     page.open("/configuration/changes", "Configuration").await?;
     page.click("review-change").await?;
     page.wait_for_match(

@@ -107,6 +107,8 @@ fn the_commands_of_the_tutorial_end_with_a_canary_that_is_rolled_back() {
 async fn the_requests_of_the_api_guide_get_the_responses_that_it_shows() -> anyhow::Result<()> {
     let group = ManagerGroup::start(1).await?;
     group.wait_for_newest_level().await?;
+    let pool = crate::pool::NodePool::start(&group, 1).await?;
+    pool.wait_until_joined(crate::group::TIMEOUT).await?;
     let token_file = group.managers[0].admin_token_path();
     let setup = format!(
         "KRAKEND_CM_SERVER=http://{}\nKRAKEND_CM_TOKEN_FILE={}\n",

@@ -1,6 +1,7 @@
 //! A change that takes an input or a protection away: the counts of real nodes, the refusals and the declarations.
 
 use anyhow::{Result, ensure};
+use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::wait::{PollResult, until};
 use krakend_test_tools::find_krakend;
 use serde_json::{Value, json};
@@ -137,4 +138,39 @@ async fn a_queued_change_is_compared_again_when_it_starts() -> Result<()> {
     let failed = fleet.run("queue wait 1", 3).await?;
     assert_contains(&failed, &["--expect 'lost-protection:GET /orders/export'"]);
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn narrower_roles_name_the_keys_that_they_lock_out() -> Result<()> {
+    let fleet = TestFleet::start(1).await?;
+    fleet.group.wait_for_newest_level().await?;
+    let with_roles = |roles: &[&str]| {
+        let mut document = fleet.document("roles");
+        document["extra_config"]["auth/api-keys"] = json!({});
+        let mut orders = endpoint("/orders", "/orders/1");
+        orders["extra_config"]["auth/api-keys"] = json!({"roles": roles});
+        document["endpoints"][0] = orders;
+        document
+    };
+    let create = "api-keys create globex --roles silver --wait";
+    let created = fleet.run(create, 0).await?;
+    let key = created.split_whitespace().next().unwrap_or_default();
+    fleet
+        .publish(&with_roles(&["gold", "silver"]), "--wait", 0)
+        .await?;
+    let request = HttpRequest::get("/orders").header("authorization", format!("Bearer {key}"));
+    ensure!(request.send(fleet.pool.public(0), TIMEOUT).await?.status == 200);
+    until("the caller is counted", TIMEOUT, || async {
+        let output = fleet.run("endpoints show GET /orders", 0).await?;
+        Ok(PollResult::ready_if(output.contains("globex"), output))
+    })
+    .await?;
+
+    let refused = fleet.publish(&with_roles(&["gold"]), "", 1).await?;
+    assert_contains(&refused, &["globex", "client-errors:GET /orders"]);
+    let flags = "--expect client-errors:/orders --wait";
+    fleet
+        .publish(&with_roles(&["gold"]), flags, 0)
+        .await
+        .map(drop)
 }

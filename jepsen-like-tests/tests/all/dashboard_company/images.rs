@@ -57,7 +57,7 @@ async fn the_handbook_images_can_be_taken() -> Result<()> {
             (
                 "editor",
                 "/configuration/endpoints?team=orders",
-                "[data-testid=publish-team]",
+                "[data-testid=publish]",
             ),
         ] {
             page.open_and_save(name, path, selector).await?;

@@ -20,5 +20,5 @@ if (published.error) throw new Error(published.error.detail);
 
 const query = { version: published.data.number, wait: '1m' };
 const rollout = await client.GET('/v1/fleets/{fleet}/rollout', { params: { path, query } });
-if (rollout.data?.state !== 'complete') throw new Error(JSON.stringify(rollout));
+if (rollout.data?.outcome !== 'served') throw new Error(JSON.stringify(rollout));
 console.log(`v${rollout.data.version} is on ${rollout.data.progress.applied} node`);

@@ -5,7 +5,7 @@ import os
 from client import AuthenticatedClient
 from client.api.rollouts import show_rollout
 from client.api.versions import post_fleets_fleet_versions as publish
-from client.models import PostFleetsFleetVersionsBody, Published, Rollout, RolloutState
+from client.models import PostFleetsFleetVersionsBody, Published, Rollout, RolloutOutcome
 
 backend = {"url_pattern": "/orders", "host": ["http://127.0.0.1:19"]}
 document = {"version": 3, "endpoints": [{"endpoint": "/orders", "backend": [backend]}]}
@@ -16,5 +16,5 @@ with AuthenticatedClient(base_url=os.environ["KRAKEND_CM_SERVER"], token=os.envi
     published = publish.sync("default", client=client, body=body, if_none_match="*")
     assert isinstance(published, Published), published
     rollout = show_rollout.sync("default", client=client, version=published.number, wait="1m")
-    assert isinstance(rollout, Rollout) and rollout.state == RolloutState.COMPLETE, rollout
+    assert isinstance(rollout, Rollout) and rollout.outcome == RolloutOutcome.SERVED, rollout
     print(f"v{rollout.version} is on {rollout.progress.applied} node")

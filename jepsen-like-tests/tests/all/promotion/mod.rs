@@ -94,7 +94,7 @@ fn write_files(stages: &TestFleet, name: &str, files: &[(&str, &str)]) -> Result
 }
 
 /// Waits until the node of the fleet with this index responds with this status, and returns the body.
-async fn wait_for_response(
+pub async fn wait_for_response(
     stages: &TestFleet,
     fleet: usize,
     path: &str,

@@ -3,6 +3,7 @@
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
+use jepsen_like_tests::wait::{PollResult, until};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::{orders, require_specs, spec, start_stages, wait_for_response, write_files};
@@ -82,4 +83,48 @@ async fn a_rollback_outlives_its_team() -> Result<()> {
         &["(rolled back in staging)"],
     );
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_is_refused_without_a_node_and_while_an_incident_blames_it() -> Result<()> {
+    let mut stages = start_stages(1).await?;
+    require_specs(&stages, "eu", "staging", "0s").await?;
+    let mut source = orders(&["/orders/a", "/orders/broken"]);
+    source["endpoints"][1]["backend"][0]["url_pattern"] = "/status/500".into();
+    let files = [
+        ("krakend.json", &*source.to_string()),
+        ("specs/own.json", &spec("/orders/a")),
+    ];
+    let dir = write_files(&stages, "orders", &files)?;
+    let flags = "--team orders --fleet staging --wait";
+    stages
+        .run(&format!("config publish {} {flags}", dir.display()), 0)
+        .await?;
+    wait_for_sources(&stages, "can be promoted").await?;
+
+    for node in [0, 3] {
+        stages.pool.terminate(node).await?;
+    }
+    assert_contains(&stages.run(PROMOTE, 1).await?, &["no node serves it there"]);
+    stages.pool.restart(0).await?;
+    wait_for_sources(&stages, "can be promoted").await?;
+
+    for _ in 0..30 {
+        wait_for_response(&stages, 0, "/orders/broken", 500).await?;
+    }
+    wait_for_sources(&stages, "blamed by incident").await?;
+    assert_contains(&stages.run(PROMOTE, 1).await?, &["blames it there"]);
+    Ok(())
+}
+
+async fn wait_for_sources(stages: &TestFleet, text: &str) -> Result<()> {
+    until(
+        &format!("the sources show {text:?}"),
+        3 * TIMEOUT,
+        || async {
+            let output = stages.run("config sources", 0).await?;
+            Ok(PollResult::ready_if(output.contains(text), output))
+        },
+    )
+    .await
 }
