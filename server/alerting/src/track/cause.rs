@@ -17,6 +17,9 @@ pub(super) fn has_other_cause(
     if let Some(cause) = leaders_cause(state, alarm) {
         return !stored.includes(cause);
     }
+    if blames_later_version(state, incident, alarm) {
+        return true;
+    }
     // The onset that pointed to a version leaves the statistics, so only its rollback clears it.
     let version = incident.key.fleet.as_ref().zip(incident.version);
     let is_served = version.is_some_and(|(fleet, number)| {
@@ -31,6 +34,17 @@ pub(super) fn has_other_cause(
         .iter()
         .any(|cause| stored.includes(cause));
     !is_supported || (alarm.causes.len() > 1 && unreported_cause(state, alarm).is_some())
+}
+
+/// Whether the failures of a host's incident now begin with a version. The host may still be the one that responds with them.
+fn blames_later_version(state: &ClusterState, incident: &Incident, alarm: &ActiveAlarm) -> bool {
+    let kind = |cause: Option<&IncidentCause>| cause.map(|cause| cause.kind);
+    kind(state.incident_cause(incident.id)) == Some(CauseKind::Host)
+        && kind(alarm.causes.first()) == Some(CauseKind::Version)
+        && incident.key.fleet.as_ref().is_some_and(|fleet| {
+            let mut versions = state.versions(fleet);
+            versions.any(|version| version.published_ms > incident.opened_ms)
+        })
 }
 
 /// Whether the incident blames hosts, and the evidence now points only to others.

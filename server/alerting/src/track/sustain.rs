@@ -4,8 +4,8 @@
 use std::cell::LazyCell;
 
 use krakend_domain::{
-    CauseKind, HOUR_MS, Incident, IncidentSeverity, IncidentStatus, IncidentSubject, NodeState,
-    RecoveryLevel,
+    CauseKind, HOUR_MS, Incident, IncidentCause, IncidentSeverity, IncidentStatus, IncidentSubject,
+    NodeState, RecoveryLevel,
 };
 
 use crate::classify::Period;
@@ -61,7 +61,11 @@ pub(crate) fn sustain(detection: &Detection<'_>, mut alarms: Vec<ActiveAlarm>) -
                 let observation = &mut alarm.observation;
                 observation.key = incident.key.clone();
                 observation.since_ms = incident.started_ms;
-                observation.version = incident.version;
+                // An incident that replaces this one needs the version of its own cause.
+                let is_version = |cause: &IncidentCause| cause.kind == CauseKind::Version;
+                if incident.version.is_some() || !alarm.causes.first().is_some_and(is_version) {
+                    observation.version = incident.version;
+                }
                 if is_held {
                     observation.severity = observation.severity.max(incident.severity);
                 }

@@ -313,7 +313,7 @@ impl fmt::Display for IncidentBenchReport {
         writeln!(f, "Lost pages: {} (goal: 0)", self.lost_pages)?;
         writeln!(
             f,
-            "Goals: {MIN_PAGED_PERCENT} % of each kind paged, within 150 s for half and 90 s for all (360 s for the last two kinds); {MAX_PAGES_PER_CAUSE} pages each, {MIN_NAMED_PERCENT} % named, {MAX_WRONG_VERSION_PERCENT} % wrong: {}",
+            "Goals: {MIN_PAGED_PERCENT} % of each kind paged, within 150 s for half and 90 s for all (360 s for flapping and after maintenance); {MAX_PAGES_PER_CAUSE} pages each, {MIN_NAMED_PERCENT} % named, {MAX_WRONG_VERSION_PERCENT} % wrong: {}",
             if self.meets_goals { "met" } else { "missed" }
         )
     }

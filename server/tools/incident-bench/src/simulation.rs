@@ -1,6 +1,6 @@
 //! Runs one fleet through its episodes, and collects the notifications.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use krakend_domain::{
@@ -28,7 +28,7 @@ pub struct Page {
     pub hosts: Vec<String>,
     /// The position of the named node among those in traffic.
     pub node: Option<usize>,
-    /// When the named version was published.
+    /// For which time the named version was scheduled.
     pub version_published_ms: Option<Millis>,
 }
 
@@ -82,6 +82,8 @@ struct Simulation<'f> {
     backup: ClusterState,
     /// The episodes that have begun and are not over.
     current: Vec<Episode>,
+    /// For which time each publication was scheduled. The leader's work can delay it within its sample.
+    scheduled_ms: BTreeMap<Millis, Millis>,
 }
 
 fn simulate(fleet: &FleetModel, mut episodes: Vec<Episode>, period: Range<Millis>) -> PagerLog {
@@ -94,6 +96,7 @@ fn simulate(fleet: &FleetModel, mut episodes: Vec<Episode>, period: Range<Millis
         traffic: TrafficGenerator::new(fleet),
         backup: cluster.state.clone(),
         current: Vec::new(),
+        scheduled_ms: BTreeMap::new(),
         cluster,
     };
     let mut log = PagerLog::default();
@@ -104,6 +107,16 @@ fn simulate(fleet: &FleetModel, mut episodes: Vec<Episode>, period: Range<Millis
         }
         simulation.run_sample(start_ms, &mut log);
         simulation.end_episodes(end_ms);
+    }
+    for published_ms in log
+        .pages
+        .iter_mut()
+        .flat_map(|page| &mut page.version_published_ms)
+    {
+        *published_ms = *simulation
+            .scheduled_ms
+            .get(published_ms)
+            .unwrap_or(published_ms);
     }
     log
 }
@@ -117,7 +130,11 @@ impl Simulation<'_> {
     fn begin(&mut self, episode: Episode) {
         self.cluster.now = self.cluster.now.max(episode.period.start);
         match episode.kind {
-            EpisodeKind::Version(change) => self.cluster.publish(change),
+            EpisodeKind::Version(change) => {
+                self.scheduled_ms
+                    .insert(self.cluster.now, episode.period.start);
+                self.cluster.publish(change);
+            }
             EpisodeKind::Revocation => self.cluster.revoke_token(),
             EpisodeKind::Silence { service } => self.cluster.silence(service, &episode.period),
             EpisodeKind::Objective {

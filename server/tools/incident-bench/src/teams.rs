@@ -95,7 +95,8 @@ pub fn lost_pages(state: &ClusterState, destination: &str, now: Millis) -> BTree
     lost
 }
 
-/// An incident that sums endpoints shares their silence, until two minutes after their failures.
+/// Notifications wait for two minutes after a silence. An incident that sums endpoints shares their
+/// silence, until two minutes after their failures.
 fn is_under_silence(
     state: &ClusterState,
     group: &IncidentGroup,
@@ -107,6 +108,7 @@ fn is_under_silence(
     let recently = now - 2 * MINUTE_MS..now + 1;
     group.members.iter().any(|member| {
         let is_summed = !is_endpoint(incident) && is_endpoint(member) && member.overlaps(&recently);
-        (member.id == incident.id || is_summed) && silence_of(state, member, now).is_some()
+        let is_silenced = |time_ms| silence_of(state, member, time_ms).is_some();
+        (member.id == incident.id || is_summed) && (is_silenced(now) || is_silenced(recently.start))
     })
 }
