@@ -109,12 +109,12 @@ async fn wrong_fields_are_marked_and_the_group_is_announced(
 /// can check a draft for publication.
 async fn pages_name_the_required_role(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
     for (role, path, title, required_role) in [
-        ("operator", "/tokens", "Tokens", "the role admin"),
+        ("operator", "/tokens", "Tokens", "the admin role"),
         (
             "viewer",
             "/events?tab=audit",
             "Events and audit",
-            "the role operator",
+            "the operator role",
         ),
     ] {
         let token = page.group.create_token(json!({"role": role})).await?;

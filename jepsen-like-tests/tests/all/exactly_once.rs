@@ -147,8 +147,11 @@ async fn assert_counted_once(rounds: Range<usize>, krakend: Option<&Path>) -> Re
         group.restart(leader)?;
         let _ = group.leader().await?;
     }
+    // A range that begins before the last election gets minutes.
+    let from = jiff::Timestamp::from_millisecond((now_ms() as i64 / 10_000 + 2) * 10_000)?;
     until("the last leader knows ten seconds", TIMEOUT, || async {
-        let (_, steps) = ten_second_buckets(&group, 0, &format!("&node={}", pool.id(0))).await?;
+        let filter = format!("&from={from}&node={}", pool.id(0));
+        let (_, steps) = ten_second_buckets(&group, 0, &filter).await?;
         Ok(PollResult::ready_if(
             steps.values().any(|requests| *requests > 0),
             format!("{steps:?}"),
@@ -161,7 +164,7 @@ async fn assert_counted_once(rounds: Range<usize>, krakend: Option<&Path>) -> Re
     }
     wait_until_reported(&group, &pool).await?;
     for manager in 0..3 {
-        assert_buckets_add_up(&group, manager, &pool).await?;
+        assert_buckets_add_up(&group, manager, &pool, from).await?;
     }
     if krakend.is_some() {
         let responses = lock_log(&logs, 0).response_times_ms.len() as f64;
@@ -207,11 +210,12 @@ async fn assert_buckets_add_up(
     group: &ManagerGroup,
     manager: usize,
     pool: &NodePool,
+    from: jiff::Timestamp,
 ) -> Result<()> {
     let mut complete_from = String::new();
     let mut sums: BTreeMap<String, u64> = BTreeMap::new();
     for node in 0..NODES {
-        let filter = format!("&node={}", pool.id(node));
+        let filter = format!("&from={from}&node={}", pool.id(node));
         let (from, steps) = ten_second_buckets(group, manager, &filter).await?;
         complete_from = complete_from.max(from);
         for (start, requests) in steps {
@@ -225,7 +229,12 @@ async fn assert_buckets_add_up(
         same && !fleet.is_empty(),
         "manager {manager} tells {fleet:?} of the fleet since {complete_from}, {sums:?} of its nodes"
     );
-    let (_, endpoint) = ten_second_buckets(group, manager, "&endpoint=/users/%7Bid%7D").await?;
+    let (_, endpoint) = ten_second_buckets(
+        group,
+        manager,
+        &format!("&from={from}&endpoint=/users/%7Bid%7D"),
+    )
+    .await?;
     let known: u64 = endpoint.values().sum();
     ensure!(
         known > 0 && known <= fleet.values().sum(),

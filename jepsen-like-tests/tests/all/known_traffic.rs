@@ -181,9 +181,8 @@ async fn every_interface_has_the_numbers_of_the_traffic_that_was_sent() -> Resul
     let mut sent = RequestCounts::new();
     let mut fleet = TestFleet::start(1).await?;
     fleet.group.wait_for_newest_level().await?;
-    let flags = "--expect lost-protection:/admin --wait";
     fleet
-        .publish(&document(&fleet, "/users/1"), flags, 0)
+        .publish(&document(&fleet, "/versions/1"), "--wait", 0)
         .await?;
     send_traffic(&fleet, &mut random, &mut sent).await?;
     fleet

@@ -147,7 +147,7 @@ async fn work_in_a_team(page: &CompanyPage<'_>) -> Result<()> {
     page.click("publish").await?;
     page.wait_for_match(
         DIALOG,
-        "Fleet production.*PUT /orders/v1/returns/.*including change 7",
+        "Fleet production(?=.*PUT /orders/v1/returns/).*including change 7",
     )
     .await?;
 

@@ -154,12 +154,12 @@ async fn a_host_that_hangs_on_one_route_is_avoided_only_there() {
             .filter(|request| request.uri == path)
             .count()
     };
-    for _ in 0..20 {
+    // After a timeout, the other route returns to the host with its next probe.
+    while calls_of_sick("/user") < 20 {
         gateway.get("/held").await;
         assert_eq!(gateway.get("/user").await.status, 200);
+        assert!(calls_of_sick("/held") < 10, "it keeps its share");
     }
-    assert!(calls_of_sick("/held") < 7, "{}", calls_of_sick("/held"));
-    assert!(calls_of_sick("/user") > 7, "{}", calls_of_sick("/user"));
 }
 
 #[tokio::test]

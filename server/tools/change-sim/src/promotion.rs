@@ -79,6 +79,8 @@ pub struct PromotionModel {
     histories: BTreeMap<(Slot, Content), ContentHistory>,
     /// The entries from this one on have had a window, nodes and requests throughout.
     first_judged_entry: usize,
+    /// Time counts only while staging has an active node.
+    has_nodes_since_ms: Option<Millis>,
 }
 
 impl PromotionModel {
@@ -148,7 +150,11 @@ impl PromotionModel {
         }
     }
 
-    pub fn check(&self, group: &Group) -> Result<(), Violation> {
+    pub fn check(&mut self, group: &Group) -> Result<(), Violation> {
+        let has_nodes = !crate::fleet::active_nodes(group.state()).is_empty();
+        let since_ms = self.has_nodes_since_ms.unwrap_or(group.now);
+        self.has_nodes_since_ms = has_nodes.then_some(since_ms);
+        let with_nodes_ms = self.has_nodes_since_ms.map_or(0, |since| group.now - since);
         for (&(slot, content), history) in &self.histories {
             // The source of such a content depends on whether `billing` exists.
             if !SLOTS.contains(&slot)
@@ -162,7 +168,7 @@ impl PromotionModel {
             let may_pass = history.may_be_judged
                 && !history.is_rolled_back
                 && history.earlier_service_ms + current_ms >= MIN_SERVED_MS;
-            let must_pass = history.is_judged && current_ms >= MIN_SERVED_MS;
+            let must_pass = history.is_judged && current_ms.min(with_nodes_ms) >= MIN_SERVED_MS;
             let is_admitted = is_admitted(group, slot, content);
             let detail = || format!("{content:?} of {slot:?} at {}: {history:?}", group.now);
             require(

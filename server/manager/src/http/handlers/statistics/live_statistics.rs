@@ -33,8 +33,17 @@ pub async fn query_leader(
 }
 
 /// Whether the leader's response has all requests of the range. It lacks those from before the leader's election.
-pub fn covers_range(state: &ClusterState, query: &StatisticsQuery, response: &Statistics) -> bool {
-    parse_rfc3339(&response.from).is_some_and(|from_ms| !query.has_requests_before(state, from_ms))
+pub fn covers_range(
+    state: &ClusterState,
+    params: &StatisticsParams,
+    query: &StatisticsQuery,
+    response: &Statistics,
+) -> bool {
+    // The query's start is rounded down to a minute.
+    let requested_ms = params.from.as_deref().and_then(parse_rfc3339);
+    parse_rfc3339(&response.from).is_some_and(|from_ms| {
+        Some(from_ms) <= requested_ms || !query.has_requests_before(state, from_ms)
+    })
 }
 
 /// Handles a query that another manager relayed to this leader. An empty response means failure.

@@ -71,7 +71,7 @@ pub async fn query(
             parsed.step_ms = MINUTE_MS;
             None
         }
-        Ok(Some(body)) if !live_statistics::covers_range(&state, &parsed, &body) => {
+        Ok(Some(body)) if !live_statistics::covers_range(&state, &query, &parsed, &body) => {
             parsed.step_ms = MINUTE_MS;
             None
         }
@@ -93,7 +93,7 @@ pub async fn query(
             let mut body = STATISTICS_QUEUE.run(work).await?;
             if needs_leader_series
                 && let Ok(finer) = live_statistics::query_leader(&api, &query).await
-                && live_statistics::covers_range(&view.state, &parsed, &finer)
+                && live_statistics::covers_range(&view.state, &query, &parsed, &finer)
             {
                 body.detail.series_step_ms = finer.detail.series_step_ms;
                 body.endpoint_series = finer.endpoint_series;

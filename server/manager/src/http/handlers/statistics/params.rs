@@ -35,7 +35,7 @@ pub struct StatisticsParams {
     team: Option<String>,
     /// Start of the time range (RFC 3339)
     #[param(format = DateTime)]
-    from: Option<String>,
+    pub(super) from: Option<String>,
     /// End of the time range (RFC 3339)
     #[param(format = DateTime)]
     to: Option<String>,
