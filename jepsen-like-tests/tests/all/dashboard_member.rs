@@ -31,7 +31,7 @@ async fn edit_as_member(page: &DashboardPage<'_>, stages: &TestFleet) -> Result<
     let line = wrong.lines().position(|line| line.contains("4 secs"));
     page.paste_draft(&wrong).await?;
     page.click("check").await?;
-    let expected = format!("Line {}\\b", line.unwrap_or_default() + 1);
+    let expected = format!("4 secs.* {}:", line.unwrap_or_default() + 1);
     page.wait_for_match("[data-testid=findings]", &expected)
         .await?;
 

@@ -27,6 +27,7 @@ type RequestCounts = BTreeMap<&'static str, u64>;
 
 fn document(fleet: &TestFleet, good_pattern: &str) -> Value {
     json!({"version": 3, "host": [fleet.backend.url()], "timeout": "20s", "endpoints": [
+        fleet.document("first")["endpoints"][1],
         {"endpoint": GOOD, "backend": [{"url_pattern": good_pattern}]},
         {"endpoint": REFUSED, "backend": [{"host": ["http://127.0.0.1:10"], "url_pattern": "/"}]},
         {"endpoint": PASSED_ON, "output_encoding": "no-op", "backend": [{"url_pattern": "/status/500", "encoding": "no-op"}]},
