@@ -36,6 +36,14 @@ async fn edit_as_member(page: &DashboardPage<'_>, stages: &TestFleet) -> Result<
         .await?;
 
     source["endpoints"][0]["timeout"] = json!("4s");
+    let mut unprotected = source.clone();
+    unprotected["endpoints"][0]["extra_config"]["validation/cel"] =
+        json!([{"check_expr": "req_headers['X-Plan'] != 'free'"}]);
+    page.paste_draft(&unprotected.to_string()).await?;
+    page.click("check").await?;
+    page.wait_for_match("[data-testid=findings]", "is a list")
+        .await?;
+
     page.paste_draft(&format!("{source:#}")).await?;
     page.click("publish").await?;
     page.wait_for_match("dialog[open]", "GET /orders/a").await?;

@@ -51,8 +51,7 @@ pub async fn admit<C: AdmissionContext>(
         let find = move || new_gaps(&state, &fleet, &body, &checked);
         let findings = context.run(find).await?;
         if !findings.is_empty() {
-            let summary = Vec::new();
-            return Err(PublishError::Invalid(ConfigReport { findings, summary }));
+            return Err(PublishError::Invalid(ConfigReport::from_findings(findings)));
         }
     }
     if may_have_wildcards(body) {

@@ -87,10 +87,11 @@ fn limit_message(options: &Value, trust: ProxyTrust) -> Option<String> {
     const CAUSE: &str =
         "this limit goes by the client's address, and nothing says which proxies may name that";
     let key = options["key"].as_str().unwrap_or_default();
-    // Proxies append to these, so they retain what the client has sent.
-    let is_appended = ["x-forwarded-for", "forwarded"].contains(&key.to_lowercase().as_str());
+    // Proxies append to these or pass them on, so they retain what the client has sent.
+    let names_address =
+        ["x-forwarded-for", "forwarded", "x-real-ip"].contains(&key.to_lowercase().as_str());
     match strategy(options).as_str() {
-        "header" if is_appended => Some(format!(
+        "header" if names_address => Some(format!(
             "a client can send {key} itself, and gets a new bucket with each value; use the strategy \"ip\" without a key"
         )),
         "ip" | "" if trust == ProxyTrust::Everybody => Some(EVERYBODY_MESSAGE.to_owned()),

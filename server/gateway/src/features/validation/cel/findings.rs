@@ -141,6 +141,9 @@ fn report_types(program: &IdedExpr, pointer: String, diagnostics: &mut Diagnosti
         Ok(Some(IntegerUse::Token)) => {
             "KrakenD has a token's numbers as doubles, so this rule decides differently there; convert such a claim first, as in int(JWT.level), and compare a text claim without string()"
         }
+        Ok(Some(IntegerUse::LargeToken)) => {
+            "KrakenD has a token's numbers as doubles, which cannot tell such large integers apart; let the issuer send this claim as a string, and compare texts"
+        }
         Err(error) => {
             return diagnostics.no_effect(AffectedGateways::All, pointer, error.to_string());
         }

@@ -36,6 +36,8 @@ pub(super) enum RuleTypeError {
 pub(super) enum IntegerUse {
     Response,
     Token,
+    /// A claim meets an integer that a double cannot hold.
+    LargeToken,
 }
 
 /// Returns the rule's use of integers, if it has one.
@@ -49,6 +51,9 @@ pub(super) fn check_types(rule: &IdedExpr) -> Result<Option<IntegerUse>, RuleTyp
     let names = |types: &[&str]| types.iter().any(|name| references.has_variable(name));
     if references.has_variable("resp_data") && names(&["int", "uint", "double"]) {
         return Ok(Some(IntegerUse::Response));
+    }
+    if references.has_variable("JWT") && checker.has_large_integer {
+        return Ok(Some(IntegerUse::LargeToken));
     }
     if references.has_variable("JWT") && names(&["int", "uint"]) {
         return Ok(Some(IntegerUse::Token));
@@ -78,12 +83,16 @@ struct TypeChecker<'r> {
     /// The variables of the enclosing macros, innermost last.
     bound: Vec<(&'r str, CelType)>,
     integer_use: Option<IntegerUse>,
+    has_large_integer: bool,
 }
 
 impl<'r> TypeChecker<'r> {
     fn type_of(&mut self, expression: &'r IdedExpr) -> Result<CelType, RuleTypeError> {
         match &expression.expr {
-            Expr::Literal(literal) => Ok(literal_type(literal)),
+            Expr::Literal(literal) => {
+                self.has_large_integer |= exceeds_double(literal);
+                Ok(literal_type(literal))
+            }
             Expr::Ident(name) => self.variable_type(name),
             Expr::Call(call) => self.call_type(call),
             Expr::Comprehension(comprehension) => self.comprehension_type(comprehension),
@@ -197,6 +206,15 @@ impl<'r> TypeChecker<'r> {
         call_result(name, call.target.is_some(), &types)
             .ok_or_else(|| RuleTypeError::Mismatch(describe_mismatch(name, &operands, &types)))
     }
+}
+
+fn exceeds_double(literal: &LiteralValue) -> bool {
+    let magnitude = match literal {
+        LiteralValue::Int(number) => number.inner().unsigned_abs(),
+        LiteralValue::UInt(number) => *number.inner(),
+        _ => return false,
+    };
+    magnitude >= 1 << f64::MANTISSA_DIGITS
 }
 
 fn literal_type(literal: &LiteralValue) -> CelType {
@@ -374,6 +392,11 @@ mod tests {
             ),
             ("string(JWT.uid) != '12345678'", Some(IntegerUse::Token)),
             ("string(int(JWT.uid)) != '12345678'", None),
+            ("int(JWT.uid) != 9007199254740991", None),
+            (
+                "int(JWT.uid) in [1, 9007199254740993]",
+                Some(IntegerUse::LargeToken),
+            ),
             ("resp_data.level != '3'", None),
             ("JWT.level > 2 && JWT.level * 1.5 < 9.0", None),
         ] {

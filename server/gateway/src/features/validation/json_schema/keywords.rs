@@ -14,7 +14,7 @@ const CONSTRAINTS: &str = "additionalItems additionalProperties allOf anyOf cont
     not oneOf pattern prefixItems propertyNames required then type unevaluatedItems \
     unevaluatedProperties uniqueItems";
 
-/// Warns of each unknown keyword that resembles a constraint or contains one. Others are annotations.
+/// Reports each unknown keyword that resembles a constraint or contains one. Others are annotations.
 pub(super) fn check(schema: &Value, pointer: &str, diagnostics: &mut Diagnostics) {
     let child = |parent: &str, name: &str| {
         let mut pointer = parent.to_owned();
@@ -46,12 +46,40 @@ pub(super) fn check(schema: &Value, pointer: &str, diagnostics: &mut Diagnostics
         } else if let Some(intended) = did_you_mean(keyword, constraints()) {
             let message =
                 format!("the schema's {keyword:?} checks nothing; did you mean {intended:?}?");
-            diagnostics.suspicious(pointer, message);
+            // A short annotation, such as OpenAPI's `in`, resembles a keyword by chance.
+            if keyword.len() > 4 {
+                diagnostics.unprotected(pointer, message);
+            } else {
+                diagnostics.suspicious(pointer, message);
+            }
         } else if members.any(|(name, _)| is_constraint(name)) {
             let message = format!(
                 "{keyword:?} is no keyword of a schema, so its content checks nothing; move that up, or into \"properties\""
             );
             diagnostics.suspicious(pointer, message);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use crate::{CheckStrictness, check};
+
+    #[test]
+    fn a_misspelt_constraint_is_a_lost_protection() {
+        for (keyword, is_lost) in [("require", true), ("required", false), ("in", false)] {
+            let extra = json!({"validation/json-schema": {"type": "object", keyword: ["a"]}});
+            let endpoint = json!({"endpoint": "/a", "method": "POST", "backend": [{"url_pattern": "/"}], "extra_config": extra});
+            let document = json!({"version": 3, "host": ["http://a"], "endpoints": [endpoint]});
+            let report = check(document.to_string().as_bytes(), CheckStrictness::Strict);
+            let mut findings = report.findings.iter();
+            assert_eq!(
+                findings.any(|finding| finding.drops_protection),
+                is_lost,
+                "{keyword}"
+            );
         }
     }
 }
