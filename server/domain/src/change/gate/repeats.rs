@@ -170,11 +170,21 @@ impl<'a> Proposal<'a> {
             || (halts(&request.options) && !halts(&barred.request.options))
     }
 
+    /// The owner's pending change, if this may be an edit of it. Exports and drafts start from that one, and a commit does not.
+    fn edited_change(&self) -> Option<&Arc<Change>> {
+        let request = self.request;
+        let is_edit = matches!(request.kind, ChangeKind::Publish(_)) && request.commit.is_none();
+        if !is_edit || self.state.meta().feature_level < crate::SAFE_DEFAULTS_LEVEL {
+            return None;
+        }
+        self.state.pending_change(self.fleet, request.kind.owner())
+    }
+
     /// The identities that cannot approve it. Content that nobody has approved keeps its authors, who could
     /// otherwise approve it as soon as a colleague submits it again.
     pub(crate) fn authors(&self) -> Vec<Identity> {
         let mut authors = Vec::from_iter(self.submitter.identity.clone());
-        for earlier in self.predecessors() {
+        for earlier in self.predecessors().into_iter().chain(self.edited_change()) {
             let is_approved = earlier
                 .approval
                 .as_ref()

@@ -416,6 +416,18 @@ fn a_retry_by_a_colleague_does_not_let_the_author_approve() {
 }
 
 #[test]
+fn an_edit_of_a_pending_change_retains_its_author() {
+    let mut world = TestFleet::enforced(canary_of_one(), true);
+    world.publish_as(MARIA, 2, RolloutOptions::default());
+    world.publish_as(JONAS, 3, RolloutOptions::default());
+    let approval = world.action(RolloutAction::Approve);
+    assert_eq!(
+        world.violation(MARIA.sends(approval)),
+        PolicyViolation::OwnApproval
+    );
+}
+
+#[test]
 fn content_keeps_its_author_and_its_way_back_under_another_number() {
     let mut world = TestFleet::enforced(canary_of_one(), true);
     for content in [2, 3] {
