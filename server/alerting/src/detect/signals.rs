@@ -27,7 +27,7 @@ const MIN_LOST_MINUTES: f64 = 0.7;
 /// The number of standard deviations that rules out chance.
 const MIN_DEVIATIONS: f64 = 3.5;
 /// A partial loss of successes needs more, because dips in traffic last for several minutes.
-const MIN_PARTIAL_DEVIATIONS: f64 = 4.25;
+const MIN_PARTIAL_DEVIATIONS: f64 = 5.0;
 /// Enough if the loss began with a version that can have caused it.
 const MIN_DEVIATIONS_WITH_VERSION: f64 = 2.0;
 /// Retries multiply an outage's failures up to this factor. Beyond it they are additional traffic.

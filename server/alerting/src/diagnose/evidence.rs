@@ -42,6 +42,8 @@ pub enum CallFailure {
     Dns,
     Tls,
     Timeout,
+    /// The clients left first, which may be their impatience.
+    Abandoned,
     Status(u16),
     Shed,
     ConcurrencyLimit,
@@ -102,6 +104,10 @@ impl CallFailure {
             Self::Dns => ("cannot be resolved", "cannot be resolved"),
             Self::Tls => ("fails in the TLS handshake", "fail in the TLS handshake"),
             Self::Timeout => ("does not respond in time", "do not respond in time"),
+            Self::Abandoned => (
+                "takes longer than the clients wait",
+                "take longer than the clients wait",
+            ),
             Self::Status(status) => return format!("responded with {status}"),
             Self::Shed => (
                 "holds too many requests, so new ones are shed",

@@ -312,9 +312,8 @@ impl<'a> Explainer<'a> {
         }
         let failure = match source {
             Some(FailureSource::Call { failure, .. }) => *failure,
-            _ if [Outcomes::ABANDONED, Outcomes::SLOW].contains(&symptom.outcomes) => {
-                CallFailure::Timeout
-            }
+            _ if symptom.outcomes == Outcomes::ABANDONED => CallFailure::Abandoned,
+            _ if symptom.outcomes == Outcomes::SLOW => CallFailure::Timeout,
             _ => CallFailure::Other,
         };
         let backends = self.detection.served.backends_of(endpoint);

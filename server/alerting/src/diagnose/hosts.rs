@@ -127,7 +127,7 @@ pub(super) fn from_statistics(
     failure: CallFailure,
 ) -> Option<IncidentCause> {
     let bad = match failure {
-        CallFailure::Timeout => Outcomes::of(&[Outcome::Slow]),
+        CallFailure::Timeout | CallFailure::Abandoned => Outcomes::of(&[Outcome::Slow]),
         _ => Outcomes::SERVER_ERRORS,
     };
     let mut counts = HostCounts::new();
