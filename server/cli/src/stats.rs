@@ -127,6 +127,12 @@ impl StatsArgs {
     /// Says what the numbers cover, where that is not what the flags suggest.
     fn format(&self, statistics: &api::Statistics) -> String {
         let mut text = tables::statistics(statistics);
+        if self.backend.is_some() {
+            text.insert_str(
+                0,
+                "Requests are counted by endpoint, so only the backends are filtered.\n",
+            );
+        }
         let detail = &statistics.detail;
         if statistics.step_ms >= HOUR_MS {
             text += &format!("\nPeriod: {} to {}", statistics.from, statistics.to);

@@ -290,7 +290,22 @@ impl FleetComposer {
     ) -> Result<Vec<Violation>, ComposeError> {
         let team = self.state.require_team(&self.fleet, name)?;
         let mut checker = GrantChecker::new(name, team, serving);
-        checker.check_endpoints(endpoints);
+        // Adopted endpoints still have the platform's variables.
+        match endpoints
+            .manifest
+            .variables
+            .as_ref()
+            .filter(|values| !values.is_empty())
+        {
+            Some(values) => {
+                let fill = |endpoint| krakend_teams::with_variables(endpoint, values);
+                checker.check_endpoints(&TeamEndpoints {
+                    endpoints: endpoints.endpoints.iter().map(fill).collect(),
+                    manifest: endpoints.manifest.clone(),
+                });
+            }
+            None => checker.check_endpoints(endpoints),
+        }
         for (spec_name, file) in endpoints.specs() {
             if let Some(text) = self.file_content(file) {
                 checker.check_spec(spec_name, &text);

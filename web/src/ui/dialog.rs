@@ -34,10 +34,29 @@ pub fn ModalDialog(
             dialog.close();
         }
     });
+    // Browsers let a page prevent only the first `cancel` event, so the key must not get that far.
+    let on_keydown = move |event: web_sys::KeyboardEvent| {
+        if event.key() == "Escape" && ignores_escape.get_untracked() {
+            event.prevent_default();
+        }
+        submit_on_enter(event);
+    };
+    Effect::new(move |_| {
+        if let Some(dialog) = node.get() {
+            let closed_by = if ignores_escape.get() {
+                "none"
+            } else {
+                "closerequest"
+            };
+            dialog
+                .set_attribute("closedby", closed_by)
+                .unwrap_or_default();
+        }
+    });
     let store = use_context::<AppStore>().filter(|_| !omits_fleet);
     let fleet = move || fleet_line(store?.page_fleet());
     view! {
-        <dialog class="dialog" class:wide=wide node_ref=node aria-label=title on:close=move |_| open.set(false) on:keydown=submit_on_enter
+        <dialog class="dialog" class:wide=wide node_ref=node aria-label=title on:close=move |_| open.set(false) on:keydown=on_keydown
             on:cancel=move |event: web_sys::Event| if ignores_escape.get_untracked() { event.prevent_default() }>
             {move || open.get().then(|| view! { <div class="dialog-body"><h2 tabindex="-1">{title}</h2> {fleet()} {children()}</div> })}
         </dialog>

@@ -35,6 +35,14 @@ pub fn RemedyButtons(store: AppStore, incident: Memo<Option<Incident>>) -> impl 
                 );
                 let fleet = incident.with_untracked(|shown| shown.as_ref()?.fleet.clone());
                 let needs = Requirement::from(permission_for(&remedy)).in_fleet(fleet.as_deref());
+                if remedy.action == "roll-back"
+                    && store.missing_permission_reason(&needs).is_some()
+                    && let Some(team) = incident.with_untracked(|shown| shown.as_ref()?.labels.get("team").cloned())
+                {
+                    let query = [("fleet", fleet.as_deref().unwrap_or_default()), ("team", &team)];
+                    let href = route::build_url("/configuration/teams", &query);
+                    return view! { <a class="button small" href=href data-testid="team-remedy">"Roll back under Teams"</a> }.into_any();
+                }
                 let run = move || {
                     let (Some(incident), remedy) = (incident.get_untracked(), remedy.clone())
                     else {
@@ -46,7 +54,7 @@ pub fn RemedyButtons(store: AppStore, incident: Memo<Option<Incident>>) -> impl 
                         }
                     });
                 };
-                view! { <ActionButton store label needs class testid="remedy" run /> }
+                view! { <ActionButton store label needs class testid="remedy" run /> }.into_any()
             });
         buttons.collect_view()
     }
