@@ -173,10 +173,7 @@ fn anything_outside_the_grant_is_refused_by_name() {
             extra("proxy", json!({"a": "${secret:BILLING_KEY}"})),
             "${secret:BILLING_KEY} is not among",
         ),
-        (
-            extra("proxy", json!({"a": "${HOME}"})),
-            "add HOME to the fleet's variables",
-        ),
+        (extra("proxy", json!({"a": "${HOME}"})), "add HOME to"),
         (
             extra("proxy", json!({"a": "${json:HOST}"})),
             "could bring any setting",

@@ -69,12 +69,10 @@ fn a_filter_or_schema_that_misses_its_subject_is_reported() {
     }
     assert_clean(&document("", "", r#", "deny": ["user"], "group": "user""#));
     let schema = |text: &str| in_endpoint(&format!(r#""validation/json-schema": {text}"#));
-    for text in [
-        r#"{"schema": {"type": "object"}}"#,
-        r#"{"properties": {"a": {"requierd": ["b"]}}}"#,
-    ] {
-        assert_plain_warning(&schema(text), "checks nothing");
-    }
+    let misplaced = schema(r#"{"schema": {"type": "object"}}"#);
+    assert_plain_warning(&misplaced, "checks nothing");
+    let misspelt = schema(r#"{"properties": {"a": {"requierd": ["b"]}}}"#);
+    assert_dropped(&misspelt, "checks nothing");
     assert_clean(&schema(
         r#"{"title": "t", "nullable": true, "properties": {"typo": {"example": {"type": 1}}}}"#,
     ));
