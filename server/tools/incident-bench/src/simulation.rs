@@ -131,9 +131,9 @@ impl Simulation<'_> {
         self.cluster.now = self.cluster.now.max(episode.period.start);
         match episode.kind {
             EpisodeKind::Version(change) => {
-                self.scheduled_ms
-                    .insert(self.cluster.now, episode.period.start);
                 self.cluster.publish(change);
+                let published_ms = self.cluster.state.meta().time_ms;
+                self.scheduled_ms.insert(published_ms, episode.period.start);
             }
             EpisodeKind::Revocation => self.cluster.revoke_token(),
             EpisodeKind::Silence { service } => self.cluster.silence(service, &episode.period),
