@@ -19,7 +19,7 @@ pub struct BenchArgs {
     /// soak [--seconds N], judge [--seed N] [--rollouts N] [--json], edits [--held-out] [--list] [--seed N] [--json],
     /// storage --released FILE [--fleets N] [--minutes N] [--json], longevity [--days N] [--json], capacity [--memory-mib N] [--disk-mib N] [--json],
     /// scale [--fleets N] [--minutes N] [--released FILE] [--json],
-    /// limits [--quick] [--seed N] [--json], limiter (only its simulation), incidents [--seed N] [--fleets N] [--hours N] [--outages N] [--json], --help
+    /// limits [--quick] [--seed N] [--json], limiter (only its simulation), incidents [--seed N] [--fleets N] [--hours N] [--outages N] [--kind NAME] [--json], --help
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     arguments: Vec<String>,
 }

@@ -1,12 +1,13 @@
 //! The rules for each endpoint and each backend.
 
-use krakend_domain::{HOUR_MS, IncidentSeverity, IncidentSubject, MINUTE_MS, RecoveryLevel};
+use krakend_domain::{HOUR_MS, IncidentSeverity, IncidentSubject, MINUTE_MS};
 use krakend_format::latency_text;
 
+use super::collapse::{self, Collapse};
 use super::signals::{self, BurnRule, Onset};
 use super::{Certainty, Detection, Failures, Finding, Symptom};
 use crate::classify::{
-    BackendName, Outcome, OutcomeCounts, Outcomes, Period, SLOW_MS, SparseHistory,
+    BackendName, Outcome, OutcomeCounts, Outcomes, Period, SLOW_MS, SparseHistory, WindowSpan,
 };
 use crate::{AlarmKind, EndpointName};
 
@@ -70,7 +71,8 @@ impl FailureClass {
     /// Adds a finding if the subject's periods show an outage.
     pub fn check(&self, detection: &mut Detection<'_>, subject: &Subject<'_>) {
         let silenced = detection.maintenance.of_subject(subject.id);
-        let periods = &silenced.excuse_all(subject.periods, MINUTE_MS);
+        let counted = subject.span.periods(subject.history, self.outcomes);
+        let periods = &silenced.excuse_all(&counted, MINUTE_MS);
         let newest = signals::newest(periods);
         detection.record_level(self.kind, subject.id, newest);
         let min_errors = detection.context.limits.min_errors.max(1);
@@ -88,7 +90,7 @@ impl FailureClass {
         }
         let rule = BurnRule::fast(IncidentSeverity::Critical, subject.limit);
         // Excused responses count as served, which would make those of a scanner usual successes.
-        let collapse = signals::collapse(subject.periods, subject.limit, min_errors);
+        let collapse = collapse::find(&counted, subject.limit, min_errors);
         let is_burning = judges_share && rule.check(periods, min_errors).is_some();
         let needs_collapse = matches!(
             self.strictness,
@@ -111,8 +113,7 @@ impl FailureClass {
         } else {
             return;
         };
-        let recovery = collapse.map(|collapse| collapse.recovery);
-        self.add_finding(detection, subject, periods, certainty, recovery);
+        self.add_finding(detection, subject, periods, certainty, collapse);
     }
 
     fn add_finding(
@@ -121,25 +122,45 @@ impl FailureClass {
         subject: &Subject<'_>,
         periods: &[Period],
         certainty: Certainty,
-        recovery: Option<RecoveryLevel>,
+        collapse: Option<Collapse>,
     ) {
-        detection.add_failures(Failures {
+        let margin = subject.limit / 2.0;
+        let mut recovered_share = collapse
+            .as_ref()
+            .map_or(margin, |collapse| collapse.recovered_share);
+        // The incident's level includes the rejections that become 5xx, and their usual share is no outage.
+        if self.outcomes == Outcomes::SERVER_ERRORS {
+            let rejected = subject
+                .span
+                .periods(subject.history, Outcomes::REJECTED_AS_5XX);
+            let usual = signals::median(signals::serving_shares(&rejected)).unwrap_or(0.0);
+            recovered_share = recovered_share.max(usual + (1.0 - usual) * margin);
+        }
+        let finding = detection.add_failures(Failures {
             kind: self.kind,
             subject: subject.id.clone(),
             outcomes: self.outcomes,
             periods,
             endpoint: (subject.find_endpoint)(detection),
-            recovery: recovery.or(Some(signals::share_below(subject.limit / 2.0))),
+            recovery: Some(signals::share_below(recovered_share)),
             certainty,
             text: self.text,
         });
+        // Bad responses that began before the successes ended, as a scanner's, do not date the outage.
+        if let Some(symptom) = &mut finding.symptom
+            && let Some(ended_ms) = collapse.and_then(|collapse| collapse.ended_ms)
+            && symptom.onset.end < ended_ms
+        {
+            symptom.onset = Onset::within(ended_ms..ended_ms + MINUTE_MS);
+        }
     }
 }
 
-/// An endpoint, a backend, a node or the fleet, with its requests of one class.
+/// An endpoint, a backend, a node or the fleet, with its requests.
 pub(super) struct Subject<'a> {
     pub id: &'a IncidentSubject,
-    pub periods: &'a [Period],
+    pub span: &'a WindowSpan,
+    pub history: &'a [OutcomeCounts],
     pub limit: f64,
     /// False if an objective says which share of failures is too much.
     pub judges_share: bool,
@@ -171,13 +192,13 @@ pub(super) fn check(detection: &mut Detection<'_>) {
             if newest.share() < limit && !signals::may_flap(minutes(), limit) {
                 continue;
             }
-            let periods = detection.periods(&history, class.outcomes);
             let find_endpoint = &|_: &Detection<'_>| Some(name.clone());
             class.check(
                 detection,
                 &Subject {
                     id: &id,
-                    periods: &periods,
+                    span,
+                    history: &history,
                     limit,
                     judges_share,
                     find_endpoint,
@@ -305,7 +326,8 @@ fn check_backend(
     let failures = Outcomes::of(&[Outcome::ServerError, Outcome::Incomplete]);
     let subject = Subject {
         id: &id,
-        periods: &detection.periods(&history, CLASS.outcomes),
+        span: &detection.traffic.minutes.span,
+        history: &history,
         limit,
         judges_share: callers.is_empty()
             || callers

@@ -76,7 +76,8 @@ pub(super) fn check(detection: &mut Detection<'_>) {
         };
         let subject = Subject {
             id: &IncidentSubject::Fleet,
-            periods: &detection.periods(history, class.outcomes),
+            span: &detection.traffic.minutes.span,
+            history,
             limit,
             judges_share: true,
             find_endpoint: &|detection| detection.worst_endpoint(class.outcomes, |_| true),

@@ -1,6 +1,7 @@
 //! Finds problems in a fleet's statistics and nodes. Of incidents and silences, a detector knows only [`PastMaintenance`].
 
 mod certificates;
+mod collapse;
 mod crash_loops;
 mod endpoints;
 mod fleet;

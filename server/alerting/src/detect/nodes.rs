@@ -97,7 +97,8 @@ fn check_outliers(
         };
         let subject = Subject {
             id: &IncidentSubject::Node(node.id),
-            periods: &traffic.span.periods(&traffic.totals, class.outcomes),
+            span: &traffic.span,
+            history: &traffic.totals,
             limit,
             judges_share: true,
             find_endpoint: &|_| {

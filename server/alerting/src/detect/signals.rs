@@ -10,28 +10,15 @@ use crate::classify::{HISTORY_MINUTES, Period};
 const NEWEST_REQUESTS: u64 = 20;
 const NEWEST_PERIODS: usize = 10;
 /// This many requests show what is usual.
-const USUAL_REQUESTS: u64 = 200;
+pub const USUAL_REQUESTS: u64 = 200;
 /// Two samples. The first of a minute may come from a single node.
 const NEWEST_MINUTES: f64 = 0.3;
 /// A restart touches at most two minutes, so failures in three are lasting.
 pub const LASTING_PERIODS: usize = 3;
 /// The search for an onset ends at a stretch that lacks this many of the expected failures.
 const ONSET_TOLERANCE: f64 = 4.0;
-/// A partial collapse is found within this many periods of its onset. Later, the time of day has
-/// changed the traffic too.
-const COLLAPSE_PERIODS: usize = 20;
-const BASELINE_PERIODS: usize = 30;
-const NEAR_BASELINE_PERIODS: usize = 5;
-/// A collapse has cost at least the successes of this many minutes.
-const MIN_LOST_MINUTES: f64 = 0.7;
 /// The number of standard deviations that rules out chance.
-const MIN_DEVIATIONS: f64 = 3.5;
-/// A partial loss of successes needs more, because dips in traffic last for several minutes.
-const MIN_PARTIAL_DEVIATIONS: f64 = 5.0;
-/// Enough if the loss began with a version that can have caused it.
-const MIN_DEVIATIONS_WITH_VERSION: f64 = 2.0;
-/// Retries multiply an outage's failures up to this factor. Beyond it they are additional traffic.
-const MAX_RETRY_FACTOR: f64 = 4.0;
+pub const MIN_DEVIATIONS: f64 = 3.5;
 
 /// An outage flaps if it returns this often in `FLAP_WINDOW_PERIODS`, the last time at most `FLAP_GAP_PERIODS` ago.
 const MIN_FLAPS: usize = 3;
@@ -173,11 +160,7 @@ impl Onset {
     /// Walks back while the periods are closer to the newest share than to the usual one.
     pub fn find(periods: &[Period]) -> Self {
         let share = newest(periods).share();
-        let mut shares: Vec<_> = periods
-            .iter()
-            .filter(|period| period.total > 0)
-            .map(|period| period.share())
-            .collect();
+        let mut shares: Vec<_> = serving_shares(periods).collect();
         shares.sort_by(f64::total_cmp);
         let usual = shares.get(shares.len() / 10).copied().unwrap_or(0.0);
         let middle = (share + usual.min(share * 0.95)) / 2.0;
@@ -223,12 +206,9 @@ impl Onset {
                 previous.start_ms.max(earliest_ms)..latest_ms
             }
             Some(previous) => {
-                let usual = Period::sum(window(
-                    &periods[(first + 2).min(periods.len())..],
-                    3.0,
-                    USUAL_REQUESTS,
-                ))
-                .share();
+                let mut earlier = periods[(first + 2).min(periods.len())..].to_vec();
+                earlier.retain(|period| period.served > 0);
+                let usual = Period::sum(window(&earlier, 3.0, USUAL_REQUESTS)).share();
                 // Until enough requests have followed the first failing period, all may be failing.
                 let later = Period::sum(&periods[..first]);
                 let level = if later.total < NEWEST_REQUESTS {
@@ -259,160 +239,10 @@ impl Onset {
     }
 }
 
-/// The successes that a subject usually has.
-pub struct Baseline {
-    pub per_minute: f64,
-    /// The standard deviation of the square root of a minute's successes. It is 0.5 for independent
-    /// requests at any rate.
-    noise: f64,
-}
-
-impl Baseline {
-    /// Takes the lowest of a near mean, a far mean and the median, so that neither a trend nor a burst raises it.
-    pub fn of(periods: &[Period]) -> Option<Self> {
-        let periods = &periods[..periods.len().min(BASELINE_PERIODS)];
-        let far = Period::sum(periods);
-        if far.minutes < 1.0 {
-            return None;
-        }
-        let near = Period::sum(window(
-            periods,
-            NEAR_BASELINE_PERIODS as f64,
-            USUAL_REQUESTS,
-        ));
-        let rate = |period: Period| period.served as f64 / period.minutes;
-        let steps = periods
-            .windows(2)
-            .map(|pair| (rate(pair[0]).sqrt() - rate(pair[1]).sqrt()).abs());
-        let typical = median(periods.iter().map(|period| rate(*period)))? + 1.0;
-        Some(Self {
-            per_minute: rate(near).min(rate(far)).min(typical),
-            noise: median(steps).map_or(0.5, |step| (1.2 * step).max(0.5)),
-        })
-    }
-
-    fn lost(&self, period: Period) -> f64 {
-        self.per_minute * period.minutes - period.served as f64
-    }
-
-    /// The number of standard deviations by which the period lacks successes, or 0 if it lacks less
-    /// than this share of them.
-    fn shortfall(&self, period: Period, share: f64) -> f64 {
-        let expected = self.per_minute * period.minutes;
-        if self.lost(period) < (share * expected).max(MIN_LOST_MINUTES * self.per_minute) {
-            return 0.0;
-        }
-        (expected.sqrt() - (period.served as f64).sqrt()) / self.noise
-    }
-}
-
-pub struct Collapse {
-    /// Whether chance cannot explain the loss of successes.
-    pub is_certain: bool,
-    pub recovery: RecoveryLevel,
-}
-
-/// Finds bad responses that have replaced at least `share` of the usual successes. Those that come
-/// on top of them, as a scanner's do, are no collapse.
-pub fn collapse(periods: &[Period], share: f64, min_errors: u64) -> Option<Collapse> {
-    let periods = &without_ended_outages(periods, min_errors);
-    let partial = partial_collapse(periods, share, min_errors);
-    if partial.as_ref().is_some_and(|partial| partial.is_certain) {
-        return partial;
-    }
-    total_collapse(periods, min_errors).or(partial)
-}
-
-/// Removes the outages of other kinds that have ended, with their first and last minutes. They say
-/// nothing about the usual successes.
-fn without_ended_outages(periods: &[Period], min_errors: u64) -> Vec<Period> {
-    let mut is_retained = vec![true; periods.len()];
-    let mut start = 0;
-    for run in periods.chunk_by(|a, b| (a.served == 0) == (b.served == 0)) {
-        let sum = Period::sum(run);
-        let is_outage = sum.served == 0 && sum.failed_otherwise >= sum.bad.max(2 * min_errors);
-        if is_outage && start > 0 {
-            let end = periods.len().min(start + run.len() + 1);
-            for index in start - 1..end {
-                is_retained[index] =
-                    periods[index].served > 0 && periods[index].failed_otherwise == 0;
-            }
-        }
-        start += run.len();
-    }
-    let retained = periods
-        .iter()
-        .zip(is_retained)
-        .filter(|(_, is_retained)| *is_retained);
-    retained.map(|(period, _)| *period).collect()
-}
-
-/// Nothing is served any more, and about as many requests are bad as used to succeed. Unlike a
-/// partial collapse, this is found right after a scan or another outage.
-fn total_collapse(periods: &[Period], min_errors: u64) -> Option<Collapse> {
-    let unserved = periods.iter().position(|period| period.served > 0)?;
-    let mut earlier = periods[unserved + 1..].to_vec();
-    earlier.retain(|period| period.served > 0 || period.bad < min_errors);
-    let baseline = Baseline::of(&earlier)?;
-    let all = Period::sum(&periods[..unserved]);
-    let current = newest(&periods[..unserved]);
-    let factor = current.bad as f64 / baseline.lost(current);
-    let deviations = baseline.shortfall(all, 1.0);
-    let is_collapse = current.bad >= min_errors
-        && (0.5..=MAX_RETRY_FACTOR).contains(&factor)
-        && current.share() >= 0.9
-        && share_deviations(all, Period::sum(&earlier)) >= MIN_DEVIATIONS + 1.0
-        && deviations >= MIN_DEVIATIONS;
-    is_collapse.then(|| Collapse {
-        is_certain: true,
-        recovery: share_below(0.9),
-    })
-}
-
-fn partial_collapse(periods: &[Period], share: f64, min_errors: u64) -> Option<Collapse> {
-    let (after, before) = periods.split_at(Onset::find(periods).periods);
-    if after.len() > COLLAPSE_PERIODS {
-        return None;
-    }
-    // The period before the onset may have its first failures.
-    let earlier = &before[usize::from(before.len() > 2)..];
-    let baseline = Baseline::of(earlier)?;
-    // The successes were lost to something else, and these responses only came later.
-    let had_lost = |periods: &[Period], count: usize, share: f64| {
-        let mut sum = Period::sum(&periods[..periods.len().min(count)]);
-        sum.served += sum.bad;
-        baseline.shortfall(sum, share) >= MIN_DEVIATIONS
-    };
-    if had_lost(before, 2, 0.5) || had_lost(earlier, 3, share) {
-        return None;
-    }
-    let usual = Period::sum(window(earlier, 2.0, USUAL_REQUESTS));
-    let since = Period::sum(after);
-    let lost = baseline.lost(since);
-    let rise = |count: fn(Period) -> u64| {
-        count(since) as f64 - count(usual) as f64 * since.minutes / usual.minutes
-    };
-    let new_bad = rise(|period| period.bad);
-    // Of two kinds of failures that rise together, the one that matches the loss has caused it. The
-    // other is additional traffic, as a scanner's during maintenance.
-    let new_others = rise(|period| period.failed_otherwise);
-    if new_others >= lost / 2.0 && (new_others - lost).abs() < (new_bad - lost).abs() {
-        return None;
-    }
-    let is_total = lost >= 9.0 * since.served as f64;
-    let margin = (1.0 - usual.share()) * share;
-    let has_replaced = lost.min(new_bad) >= min_errors as f64
-        && (is_total || new_bad <= MAX_RETRY_FACTOR * lost)
-        && since.share().min(newest(periods).share()) >= usual.share() + margin
-        && share_deviations(since, usual) >= MIN_DEVIATIONS + 1.0;
-    let deviations = baseline.shortfall(since, share);
-    if !has_replaced || deviations < MIN_DEVIATIONS_WITH_VERSION {
-        return None;
-    }
-    Some(Collapse {
-        is_certain: deviations >= MIN_PARTIAL_DEVIATIONS,
-        recovery: share_below(usual.share() + margin / 2.0),
-    })
+/// The shares of bad requests outside outages, in which even the usual rejections stop.
+pub fn serving_shares(periods: &[Period]) -> impl Iterator<Item = f64> {
+    let serving = periods.iter().filter(|period| period.served > 0);
+    serving.map(|period| period.share())
 }
 
 pub fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
@@ -422,7 +252,7 @@ pub fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
 }
 
 /// By how many standard deviations the first share of bad requests exceeds the second.
-fn share_deviations(first: Period, second: Period) -> f64 {
+pub fn share_deviations(first: Period, second: Period) -> f64 {
     let pooled = (first + second).share();
     let variance = pooled * (1.0 - pooled) * (1.0 / first.total as f64 + 1.0 / second.total as f64);
     (first.share() - second.share()) / variance.sqrt()

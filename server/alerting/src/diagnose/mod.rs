@@ -8,9 +8,10 @@ mod hosts;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use krakend_domain::{
-    CauseKind, FindingKind, IncidentCause, IncidentSeverity, IncidentSubject, MINUTE_MS,
+    CauseKind, FindingKind, IncidentCause, IncidentSeverity, IncidentSubject, MINUTE_MS, Millis,
 };
 
 use crate::classify::{Outcome, Outcomes};
@@ -26,6 +27,8 @@ use explanation::{Explainer, Explanation};
 
 /// From this many backends that begin to fail together, they are one cause.
 const MIN_NETWORK_BACKENDS: usize = 4;
+/// One fault of a host reaches its quiet endpoints within this time of its busy ones.
+const MAX_ONSET_GAP_MS: u64 = 5 * MINUTE_MS;
 
 pub(crate) fn diagnose(context: FleetContext<'_>, detection: &Detection<'_>) -> Vec<ActiveAlarm> {
     let explainer = Explainer::new(detection);
@@ -97,7 +100,8 @@ impl<'a> CauseReviewer<'a> {
     }
 }
 
-/// A version is not to blame for a host that also fails endpoints which the version leaves alone.
+/// A version is not to blame for a host that, at the same time, begins to fail endpoints which the
+/// version leaves alone.
 fn explain_endpoints<'d>(
     explainer: &Explainer<'_>,
     detection: &'d Detection<'_>,
@@ -106,19 +110,26 @@ fn explain_endpoints<'d>(
         .endpoint_symptoms()
         .map(|(finding, symptom)| (finding, explainer.explain(symptom)));
     let mut explained: Vec<_> = explained.collect();
-    let unblamed = explained.iter().filter(|(finding, explanation)| {
-        explanation.version.is_none()
-            && finding
-                .symptom
-                .as_ref()
-                .is_some_and(|symptom| symptom.certainty != Certainty::Ordinary)
-    });
-    let independent: BTreeSet<_> = unblamed
-        .flat_map(|(_, explanation)| explanation.hosts())
-        .map(str::to_owned)
-        .collect();
-    for (_, explanation) in &mut explained {
-        if explanation.hosts().any(|host| independent.contains(host)) {
+    let mut onsets_by_host = BTreeMap::<String, Vec<&Range<Millis>>>::new();
+    for (finding, explanation) in &explained {
+        if let Some(symptom) = &finding.symptom
+            && symptom.certainty != Certainty::Ordinary
+            && explanation.version.is_none()
+        {
+            for host in explanation.hosts() {
+                let onsets = onsets_by_host.entry(host.into()).or_default();
+                onsets.push(&symptom.onset);
+            }
+        }
+    }
+    for (finding, explanation) in &mut explained {
+        let start_ms = finding.alarm.observation.since_ms;
+        let is_independent = explanation
+            .hosts()
+            .filter_map(|host| onsets_by_host.get(host))
+            .flatten()
+            .any(|onset| onset.end + MAX_ONSET_GAP_MS >= start_ms);
+        if is_independent {
             explanation.version = None;
         }
     }

@@ -68,6 +68,33 @@ fn a_collapse_pages_right_after_an_outage_of_another_kind() {
 }
 
 #[test]
+fn an_outage_ends_although_a_third_of_the_requests_are_for_unknown_ids() {
+    let unknown_ids = responses("/users", 500, 10).marked(EndpointSample::BACKEND_4XX_AS_500);
+    let usual = except([ok("/users"), unknown_ids]);
+    let mut leader = TestLeader::new();
+    leader.serve(20 * MINUTE_MS, &usual);
+    leader.serve(5 * MINUTE_MS, &except([responses("/users", 500, 30)]));
+    leader.only_page();
+    leader.serve(5 * MINUTE_MS, &usual);
+    leader.assert_recovered();
+}
+
+#[test]
+fn a_scanner_is_no_outage_if_the_successes_fall_long_after_it_began() {
+    let mut leader = TestLeader::new();
+    let traffic = |served, scanned| {
+        except([
+            responses("/users", 200, served),
+            responses("/users", 401, scanned),
+        ])
+    };
+    leader.serve(30 * MINUTE_MS, &traffic(200, 1));
+    leader.serve(6 * MINUTE_MS, &traffic(200, 100));
+    leader.serve(12 * MINUTE_MS, &traffic(100, 100));
+    leader.assert_no_incidents();
+}
+
+#[test]
 fn a_redeploy_of_ten_seconds_and_steady_errors_of_two_percent_open_nothing() {
     let mut leader = TestLeader::new();
     let steady = PATHS

@@ -1,12 +1,13 @@
 //! Tests which version is blamed, and which is offered for a rollback.
 
 use krakend_domain::{
-    BackendSample, CanarySelector, Command, ExpectedFinding, FindingKind, JudgeOptions,
-    LatencySketch, MINUTE_MS, NO_ROUTE, NodeCountOrPercent, RolloutOptions, RolloutStep,
+    BackendSample, CanarySelector, Command, EndpointSample, ExpectedFinding, FindingKind,
+    JudgeOptions, LatencySketch, MINUTE_MS, NO_ROUTE, NodeCountOrPercent, RolloutOptions,
+    RolloutStep,
 };
 
 use super::leader::*;
-use crate::{AlarmKind, advise_rollback, version_before};
+use crate::{AlarmKind, CallFailure, advise_rollback, version_before};
 
 fn users_fail() -> Vec<Load> {
     except([responses("/users", 500, 20)])
@@ -235,4 +236,25 @@ fn a_limit_that_a_version_makes_too_strict_pages() {
     leader.publish(changing("/users"));
     leader.serve(3 * MINUTE_MS, &except([responses("/users", 429, 20)]));
     assert!(leader.only_page().contains("it began with v2"));
+}
+
+#[test]
+fn a_version_is_blamed_right_after_an_outage_of_an_endpoint_with_many_unknown_ids() {
+    let unknown_ids = |count| {
+        responses("/users", 500, count)
+            .marked(EndpointSample::BACKEND_4XX_AS_500)
+            .with_failure(CallFailure::Status(404))
+    };
+    let usual = except([responses("/users", 200, 70), unknown_ids(30)]);
+    for second in (0..60).step_by(10) {
+        let mut leader = TestLeader::new();
+        leader.serve(20 * MINUTE_MS + second * 1_000, &usual);
+        let outage = responses("/users", 500, 100).with_failure(CallFailure::Status(500));
+        leader.serve(14 * MINUTE_MS, &except([outage]));
+        leader.serve(MINUTE_MS, &usual);
+        leader.publish(changing("/users"));
+        leader.serve(3 * MINUTE_MS, &except([unknown_ids(100)]));
+        let mut open = leader.state.open_incidents();
+        assert!(open.any(|incident| incident.version == Some(2)), "{second}");
+    }
 }

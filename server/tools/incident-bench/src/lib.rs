@@ -14,7 +14,8 @@ mod traffic;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use outage::{Outage, OutageKind};
+use outage::Outage;
+pub use outage::OutageKind;
 pub use report::IncidentBenchReport;
 
 /// The size and the seeds of a run.
@@ -32,6 +33,9 @@ pub struct IncidentBenchOptions {
     /// Outages of each kind and extent
     #[arg(long, default_value_t = 100)]
     pub outages: usize,
+    /// Only outages of this kind
+    #[arg(long)]
+    pub kind: Option<OutageKind>,
 }
 
 pub fn measure(options: IncidentBenchOptions) -> IncidentBenchReport {
@@ -41,6 +45,9 @@ pub fn measure(options: IncidentBenchOptions) -> IncidentBenchReport {
     });
     let mut outages = Vec::new();
     for kind in OutageKind::ALL {
+        if options.kind.is_some_and(|wanted| wanted != kind) {
+            continue;
+        }
         for extent in kind.extents() {
             let drawn = (options.seed..).filter_map(|seed| Outage::draw(seed, kind, *extent));
             outages.extend(drawn.take(options.outages));

@@ -18,7 +18,7 @@ const MIN_RATE: f64 = 50.0 / 300.0;
 /// The share of outages with a harmless version within two minutes of their start.
 const COINCIDENCE_CHANCE: f64 = 0.1;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum OutageKind {
     DeadHost,

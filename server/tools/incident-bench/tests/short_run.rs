@@ -10,6 +10,7 @@ fn ordinary_life_pages_nobody_and_each_outage_pages_once() {
         seed: 500_000,
         fleets: 4,
         hours: 2,
+        kind: None,
         outages: 1,
     });
     let total = &report.total;
