@@ -222,6 +222,31 @@ async fn removing_endpoints_needs_confirmation_in_a_terminal() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_undo_that_drops_a_protection_needs_confirmation_in_a_terminal() -> Result<()> {
+    let group = ManagerGroup::start(1).await?;
+    let file = write_document(&group, "open.json", &["/orders"], "http://127.0.0.1:8000")?;
+    cli_stdout(&group, &["config", "publish", &file])?;
+    let mut document: Value = serde_json::from_slice(&std::fs::read(&file)?)?;
+    document["endpoints"][0]["extra_config"] =
+        json!({"auth/validator": {"alg": "RS256", "jwk_url": "https://keys.example.com/jwks"}});
+    std::fs::write(&file, document.to_string())?;
+    cli_stdout(&group, &["config", "publish", &file])?;
+    let undo = ["config", "rollback", "--platform"];
+    let newest = || cli_stdout(&group, &["config", "list", "--limit", "1"]);
+
+    let (code, output) = run_in_terminal(&group, &undo, "n\n")?;
+    ensure!(code == Some(1), "{code:?}: {output}");
+    ensure!(
+        output.contains("GET /orders") && output.contains("nothing was rolled back"),
+        "{output}"
+    );
+    ensure!(!newest()?.contains("v3"));
+    let (code, output) = run_in_terminal(&group, &undo, "y\n")?;
+    ensure!(code == Some(0) && newest()?.contains("v3"), "{output}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_same_content_again_makes_no_version_and_is_a_success() -> Result<()> {
     let group = ManagerGroup::start(1).await?;
     let backend = "http://127.0.0.1:8000";

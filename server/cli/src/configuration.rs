@@ -50,7 +50,7 @@ use default_version::number_or_newest;
 use publish::print_report;
 use publish_command::PublishArgs;
 
-pub use diff_text::{change_heading, consequence_lines, format_counts};
+pub use diff_text::{change_heading, consequence_lines, format_counts, format_diff};
 pub use export_base::{ExportBase, ExportedFile};
 pub use publish::{PostPublishArgs, VersionChanges};
 pub use source::parse_variable;
@@ -125,7 +125,7 @@ pub enum ConfigCommand {
         /// Undo this change, which serves, although it is not its owner's last
         #[arg(long, value_name = "ID", requires = "owner")]
         change: Option<ChangeId>,
-        /// Roll back even if the newest version is healthy; only needed at a terminal
+        /// Roll back even if the newest version is healthy, or an undo drops a protection; only needed at a terminal
         #[arg(short, long)]
         yes: bool,
         #[command(flatten)]
@@ -249,6 +249,7 @@ impl ConfigCommand {
                 change,
                 fleet,
                 message,
+                yes,
                 after,
                 ..
             } if platform || team.is_some() => {
@@ -257,6 +258,7 @@ impl ConfigCommand {
                     team: team.as_deref(),
                     change,
                     message,
+                    is_interactive: !yes && removed_endpoints::can_prompt(output),
                 };
                 request.run(client, after, output).await
             }

@@ -2,14 +2,17 @@
 
 use anyhow::Context;
 use krakend_api as api;
+use krakend_log::print_stderr;
 use serde_json::{Value, json};
 
 use super::ChangeId;
 use crate::{
     api_path::{fleet_path, with_query},
     client::{ApiClient, ApiRequest},
-    configuration::{PostPublishArgs, VersionChanges},
-    output::OutputFormat,
+    configuration::{PostPublishArgs, VersionChanges, format_diff},
+    fleet_lookup::find_fleet,
+    output::{ExitCodeError, OutputFormat},
+    prompt,
     teams::team_path,
 };
 
@@ -19,6 +22,8 @@ pub struct UndoRequest<'a> {
     pub team: Option<&'a str>,
     pub change: Option<ChangeId>,
     pub message: String,
+    /// Whether a user at a terminal sees the diff first, and confirms a lost protection.
+    pub is_interactive: bool,
 }
 
 impl UndoRequest<'_> {
@@ -29,13 +34,22 @@ impl UndoRequest<'_> {
         output: OutputFormat,
     ) -> anyhow::Result<()> {
         let Self { fleet, team, .. } = self;
+        let mut change = self.change;
+        if self.is_interactive {
+            // An undo may be urgent, so it does not depend on its preview.
+            match self.preview(client).await {
+                Ok(Some(preview)) => change = Some(preview.confirm()?),
+                Ok(None) => {}
+                Err(error) => print_stderr!("its changes could not be loaded: {error:#}"),
+            }
+        }
         let path = match team {
             Some(team) => team_path(fleet, team, "/rollback"),
             None => fleet_path(fleet, "/platform/rollback"),
         };
         let query = [
             ("message", Some(self.message)),
-            ("change", self.change.map(|id| id.to_string())),
+            ("change", change.map(|id| id.to_string())),
         ];
         let response = client
             .request(ApiRequest::post(with_query(&path, &query), &json!({})))
@@ -73,5 +87,50 @@ impl UndoRequest<'_> {
         after
             .wait_for_existing(client, fleet, version, output)
             .await
+    }
+
+    /// Returns `None` if the undo would only end a pending change, or has nothing to return to.
+    async fn preview(&self, client: &ApiClient) -> anyhow::Result<Option<UndoPreview>> {
+        let team = ("team", self.team.map(str::to_owned));
+        let path = with_query(
+            &fleet_path(self.fleet, "/owner"),
+            std::slice::from_ref(&team),
+        );
+        let owner: api::Owner = client.get(&path).await?;
+        let Some((serving, to)) = owner.serving_change.as_ref().zip(owner.roll_back_to) else {
+            return Ok(None);
+        };
+        let named = self.change.map(|id| id.to_string());
+        if named.or(owner.newest_change).as_ref() != Some(serving) {
+            return Ok(None);
+        }
+        let fleet = find_fleet(client, self.fleet).await?;
+        let query = [
+            ("from", fleet.completed_version.map(|from| from.to_string())),
+            ("to", Some(to.to_string())),
+            ("platform", self.team.is_none().then(|| "true".to_owned())),
+            team,
+        ];
+        let path = with_query(&fleet_path(self.fleet, "/diff"), &query);
+        Ok(Some(UndoPreview {
+            change: serving.parse().map_err(anyhow::Error::msg)?,
+            diff: client.get(&path).await?,
+        }))
+    }
+}
+
+struct UndoPreview {
+    change: ChangeId,
+    diff: api::ConfigurationDiff,
+}
+
+impl UndoPreview {
+    /// Returns the change that was shown, so that no later one is undone in its place.
+    fn confirm(self) -> anyhow::Result<ChangeId> {
+        print_stderr!("{}", format_diff(&self.diff));
+        if !self.diff.lost_protections.is_empty() && !prompt::confirm("Roll back anyway?")? {
+            return Err(ExitCodeError::with_code(1, "nothing was rolled back"));
+        }
+        Ok(self.change)
     }
 }
