@@ -94,8 +94,9 @@ pub struct VersionSummary {
     /// Whether a rollback published it.
     #[serde(default)]
     pub is_rollback: bool,
-    /// Whether a pipeline or script published it, as opposed to a user in the dashboard or at a terminal. A rollback has the value
-    /// of the version that it restores. False for versions published below feature level 12.
+    /// Whether its publisher is one whom a freeze stops: a pipeline, a script or a team's member, as opposed to an operator in the
+    /// dashboard or at a terminal. A rollback has the value of the version that it restores. False for versions published below
+    /// feature level 12.
     #[serde(default)]
     pub from_pipeline: bool,
     /// The teams whose publications it was composed from. Empty for any other version.

@@ -184,6 +184,8 @@ fn ConfirmForm(store: AppStore, prompt: ConfirmPrompt, open: RwSignal<bool>) -> 
         "button primary"
     };
     let needs_input = required_input.is_some();
+    // Enter confirms only what has no warning.
+    let focuses_confirm = !needs_input && !prompt.dangerous;
     view! {
         <div class="dialog-body with-mark">
             <MarkIcon mark=if prompt.dangerous { StatusMark::Unreachable } else { StatusMark::Leader } />
@@ -201,8 +203,8 @@ fn ConfirmForm(store: AppStore, prompt: ConfirmPrompt, open: RwSignal<bool>) -> 
             })}
             <p class="field-note" role="alert">{move || error.get()}</p>
             <div class="dialog-foot">
-                <button type="button" class="button" autofocus=!needs_input on:click=move |_| open.set(false)>{prompt.cancel_label}</button>
-                <button type="button" class=class data-testid="confirm" prop:disabled=move || !can_confirm.get() on:click=move |_| submit()>
+                <button type="button" class="button" autofocus={!needs_input && !focuses_confirm} on:click=move |_| open.set(false)>{prompt.cancel_label}</button>
+                <button type="button" class=class data-testid="confirm" autofocus=focuses_confirm prop:disabled=move || !can_confirm.get() on:click=move |_| submit()>
                     {move || if busy.get() { busy_text.clone() } else { confirm_label.clone() }}
                 </button>
             </div>

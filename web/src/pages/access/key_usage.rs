@@ -133,7 +133,7 @@ fn fact_list(
 
 fn describe_days(usage: &ApiKeyUsage, time: TimeContext) -> String {
     format!(
-        "Since {}. Errors have a status of 400 or above. Rejections are those that the gateway made, for a missing role or a limit.",
+        "Since {}, for all keys that have had this name. Errors have a status of 400 or above. Rejections are those that the gateway made, for a missing role or a limit.",
         time.date(&usage.since)
     )
 }
