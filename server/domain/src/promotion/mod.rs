@@ -123,6 +123,8 @@ pub enum UnprovenSource {
     Blamed(u64),
     #[error("no node serves it there: start one")]
     NoNode,
+    #[error("that fleet serves worse since its rollout: `rollout` shows why")]
+    Regressed,
 }
 
 impl PromotionCommand {

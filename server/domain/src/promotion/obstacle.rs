@@ -1,10 +1,10 @@
 //! Finds what keeps a source's service from proving anything: an incident that blames its owner,
-//! or a fleet without a node.
+//! a regression since its rollout, or a fleet without a node.
 
 use super::{SourceRecord, UnprovenSource};
 use crate::{
     CauseKind, ClusterState, ENDPOINTS_GONE_KIND, FleetName, Incident, IncidentStatus,
-    IncidentSubject, Millis, NodeState, Owner, SAFE_DEFAULTS_LEVEL, VersionRecord,
+    IncidentSubject, Millis, NodeState, Owner, RolloutChange, RolloutPhase, SAFE_DEFAULTS_LEVEL, VersionRecord,
 };
 
 pub(crate) struct ServiceObstacle {
@@ -38,13 +38,34 @@ impl ClusterState {
                 since_ms: incident.started_ms,
             });
         }
+        if !source.is_serving() {
+            return None;
+        }
+        if self.has_regressed(fleet, &source.owner) {
+            return Some(ServiceObstacle {
+                reason: UnprovenSource::Regressed,
+                since_ms: now,
+            });
+        }
         let mut nodes = self.nodes_of(fleet);
-        if !source.is_serving() || nodes.any(|node| node.state == NodeState::Active) {
+        if nodes.any(|node| node.state == NodeState::Active) {
             return None;
         }
         Some(ServiceObstacle {
             reason: UnprovenSource::NoNode,
             since_ms: now,
+        })
+    }
+
+    /// Whether the judge finds that the fleet serves worse since a rollout of this owner's change.
+    pub(crate) fn has_regressed(&self, fleet: &FleetName, owner: &Owner) -> bool {
+        self.latest_rollout(fleet).is_some_and(|rollout| {
+            rollout.phase == RolloutPhase::Complete
+                && rollout.change == RolloutChange::Version
+                && rollout.reason.is_some()
+                && self
+                    .changes_in(rollout)
+                    .any(|change| change.owner() == owner)
         })
     }
 

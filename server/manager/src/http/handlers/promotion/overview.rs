@@ -186,6 +186,7 @@ impl Overview<'_> {
                 (Refused, format!("rolled back in {origin}"))
             }
             Err(UnprovenSource::Blamed(id)) => (Refused, format!("blamed by incident {id}")),
+            Err(UnprovenSource::Regressed) => (Refused, "serves worse since its rollout".into()),
             Err(UnprovenSource::NoNode) => (Refused, "no node serves it".into()),
             Err(_) => (Refused, "not judged".into()),
         }
