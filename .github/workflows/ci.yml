@@ -15,7 +15,7 @@ defaults:
     shell: bash
 
 jobs:
-  # The upgrade tests run the programs of earlier releases. They skip a release that is missing.
+  # The upgrade tests run the programs of the previous release, and are skipped without them.
   earlier-releases:
     runs-on: ubuntu-24.04
     steps:
@@ -26,16 +26,13 @@ jobs:
         run: |
           mkdir released
           touch released/.downloaded
-          for release in 0.2.0:338c0ca 0.3.0:bd32b4d 0.4.0:9411e5ab; do
-            version=${release%:*} commit=${release#*:}
-            if ! gh release download "v$version" --pattern 'krakend-cluster-manager-*-amd64.tar.xz' --output "$version.tar.xz"; then
-              echo "::warning::release $version has no archive, so the upgrade from it is not tested"
-              continue
-            fi
-            mkdir "$version" "released/$commit"
-            tar --extract --file "$version.tar.xz" --strip-components=1 --directory "$version"
-            tar --create --xz --file "released/$commit/programs.tar.xz" --directory "$version/usr/bin" .
-          done
+          if ! gh release download v0.4.0 --pattern 'krakend-cluster-manager-*-amd64.tar.xz' --output previous.tar.xz; then
+            echo "::warning::release 0.4.0 has no archive, so the upgrade from it is not tested"
+            exit
+          fi
+          mkdir previous released/9411e5ab
+          tar --extract --file previous.tar.xz --strip-components=1 --directory previous
+          tar --create --xz --file released/9411e5ab/programs.tar.xz --directory previous/usr/bin .
       - uses: actions/upload-artifact@v7
         with:
           name: earlier-releases

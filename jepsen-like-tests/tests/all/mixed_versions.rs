@@ -4,6 +4,7 @@
 
 mod changes;
 mod clients;
+mod earlier_data;
 mod leadership;
 mod node_directory;
 mod nodes;
@@ -32,25 +33,15 @@ fn link_binary(home: &Path, binary: &Path) -> Result<PathBuf> {
     Ok(link)
 }
 
-/// The feature levels of the releases that `KRAKEND_PREVIOUS_BIN` names, in its order. An empty entry
-/// stands for a release that is missing.
-const RELEASED_LEVELS: [u32; 5] = [10, 11, 12, 13, 14];
-/// Only managers of this release can share a group with current ones.
-const PREVIOUS_LEVEL: u32 = RELEASED_LEVELS[RELEASED_LEVELS.len() - 1];
-
-/// Returns the directory with the binaries of the release that has this feature level.
-fn release(level: u32) -> Option<PathBuf> {
-    let position = RELEASED_LEVELS
-        .iter()
-        .position(|released| *released == level)?;
-    let dirs = std::env::var_os("KRAKEND_PREVIOUS_BIN")?;
-    let dir = std::env::split_paths(&dirs).nth(position)?;
-    Some(dir).filter(|dir| !dir.as_os_str().is_empty())
+/// Returns the directory with the programs of the previous release.
+fn previous_release() -> Option<PathBuf> {
+    let dir = std::env::var_os("KRAKEND_PREVIOUS_BIN")?;
+    Some(PathBuf::from(dir)).filter(|dir| !dir.as_os_str().is_empty())
 }
 
 /// Returns the manager of the previous release or a stand-in for it, if either is available.
 fn previous_manager(dir: &Path, current: &Path) -> Result<Option<PathBuf>> {
-    if let Some(bin_dir) = release(PREVIOUS_LEVEL) {
+    if let Some(bin_dir) = previous_release() {
         return Ok(Some(bin_dir.join("krakend-cluster-manager")));
     }
     // Release builds do not support `KRAKEND_FORGOTTEN_LEVELS`.

@@ -98,6 +98,7 @@ alarm_kinds! {
     NodesWithoutSession "nodes-without-session" Nodes Warning 30 "{nodes are} without a session";
     NodesVersionBehind "nodes-version-behind" Nodes Warning 60 "{nodes are} behind the fleet's version";
     NodesAccessBehind "nodes-access-behind" Nodes Critical 30 "{nodes are} behind on API keys and revocations";
+    NodesTooOld "nodes-too-old" Nodes Critical 0 "{nodes are} too old for the managers";
     NodesNotAccepting "nodes-not-accepting" Nodes Critical 30 "{nodes are} not accepting connections";
     NodesClockOff "nodes-clock-off" Nodes Warning 60 "{nodes are} running with a wrong clock";
     NodesNotReady "nodes-not-ready" Nodes Warning 30 "{nodes are} not ready";

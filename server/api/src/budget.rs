@@ -16,7 +16,7 @@ pub struct Budget {
     pub minutes_since: Option<String>,
     /// Whether the plan would delete history, and waits for `POST /v1/budget/confirm`.
     pub unconfirmed: bool,
-    /// Absent below feature level 13.
+    /// Absent until the leader has planned it.
     pub plan: Option<BudgetPlan>,
 }
 

@@ -24,7 +24,7 @@ pub struct Published {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub rollout: Option<u64>,
-    /// Id of the change, such as `p7`. Absent below feature level 14.
+    /// Id of the change, such as `p7`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub change: Option<String>,
@@ -61,7 +61,7 @@ pub struct Checked {
     pub findings: Vec<Finding>,
     /// The same by kind, each with the number of its places.
     pub summary: Vec<FindingSummary>,
-    /// Absent below feature level 14.
+    /// What publishing the document now would do. Only a check has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub prediction: Option<crate::Prediction>,

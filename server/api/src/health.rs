@@ -1,4 +1,4 @@
-//! The rule for a group's overall health. It is here so that a client can apply it to the status of an older manager too.
+//! The rule for a group's overall health.
 
 use serde::{Deserialize, Serialize};
 

@@ -29,7 +29,7 @@ pub enum IncidentStatus {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Incident {
-    /// Null for a problem that is not stored: not yet, below feature level 12, without a leader, or because only the responding
+    /// Null for a problem that is not stored: not yet, without a leader, or because only the responding
     /// manager sees it.
     pub id: Option<u64>,
     /// Stable, kebab-case. Later releases add kinds.

@@ -87,10 +87,10 @@ pub struct ExternalCheckRequest {
     /// The authorities to trust instead of the managers' own, as PEM.
     #[serde(default)]
     pub ca_pem: Option<String>,
-    /// At most 16 further request headers, such as `X-Scope-OrgID`. Their values are never shown again. Needs feature level 13.
+    /// At most 16 further request headers, such as `X-Scope-OrgID`. Their values are never shown again.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub headers: BTreeMap<String, String>,
-    /// Whether a response of Prometheus with warnings, such as one with partial data, gives no result. Needs feature level 14.
+    /// Whether a response of Prometheus with warnings, such as one with partial data, gives no result.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reject_warnings: bool,
 }

@@ -66,13 +66,13 @@ pub struct Node {
     /// Features that a version may need, such as `syntax-4` and `templates`.
     #[serde(default)]
     pub capabilities: Vec<String>,
-    /// It is not expected back once it has stopped, like a pod. False below feature level 12.
+    /// It is not expected back once it has stopped, like a pod.
     #[serde(default)]
     pub ephemeral: bool,
-    /// The `KRAKEND_*` variables that override root keys of every version on this node, and `FC_ENABLE` if it is set. Empty below feature level 12.
+    /// The `KRAKEND_*` variables that override root keys of every version on this node, and `FC_ENABLE` if it is set.
     #[serde(default)]
     pub overrides: BTreeMap<String, String>,
-    /// The backend hosts that its embedded gateway sends no requests to, at most 64. Empty below feature level 12.
+    /// The backend hosts that its embedded gateway sends no requests to, at most 64.
     #[serde(default)]
     pub ejected_hosts: Vec<EjectedHost>,
     /// What this node is to serve. During a staged rollout it differs from node to node.
@@ -127,10 +127,10 @@ pub struct Node {
     pub session_manager: Option<String>,
     #[serde(default)]
     pub heard_at: Option<String>,
-    /// The follower that relays its session, because it does not reach the leader. Absent below feature level 14.
+    /// The follower that relays its session, because it does not reach the leader.
     #[serde(default)]
     pub relayed_by: Option<String>,
-    /// The faults of a node that is active. Empty below feature level 14.
+    /// The faults of a node that is active.
     #[serde(default)]
     pub conditions: Vec<NodeCondition>,
     /// Set for a silent node that is more likely cut off than dead, because most of its fleet fell silent with it. It stays in DNS until then.

@@ -11,7 +11,7 @@ use crate::{Incident, Severity};
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct DestinationRequest {
-    /// `json` (the default), `slack`, `msteams`, `pagerduty`, `alertmanager` or `heartbeat`. `msteams` needs feature level 14.
+    /// `json` (the default), `slack`, `msteams`, `pagerduty`, `alertmanager` or `heartbeat`.
     pub format: Option<String>,
     /// A secret. Required, except for `pagerduty`.
     pub url: Option<String>,
@@ -30,7 +30,6 @@ pub struct DestinationRequest {
     /// The lowest severity that is sent. The default is `info`.
     pub severity: Option<Severity>,
     /// If not empty, only the incidents with all of these labels are sent. A value that ends with `*` matches any with that prefix.
-    /// Needs feature level 13.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
     /// `cause` sends one notification for all incidents with one cause, and `none` one for each. Without it, a destination keeps its

@@ -40,7 +40,7 @@ pub struct SignInProviderRequest {
     /// CA certificates (PEM) to trust instead of the system's.
     #[serde(default)]
     pub ca_pem: Option<String>,
-    /// Further claims that say whose a workload is, of which a rule must name one. Needs feature level 14.
+    /// Further claims that say whose a workload is, of which a rule must name one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub owner_claims: Vec<String>,
 }
@@ -88,7 +88,7 @@ pub struct SignInRuleRequest {
     #[serde(default)]
     pub grant: Option<Grant>,
     /// Replaces `role` and `grant`: any of `viewer`, `check`, `publish`, `member`, `review`, `audit`,
-    /// `operator` and `admin`. Needs feature level 14.
+    /// `operator` and `admin`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub grants: Vec<String>,
     /// The only team for which the token acts. Takes no `role`; `grant` defaults to `publish`.

@@ -70,7 +70,7 @@ pub fn history_line(budget: &api::Budget) -> String {
 fn format_budget(budget: &api::Budget) -> String {
     let mut lines = vec![format!("History     {}", history_line(budget))];
     let Some(plan) = &budget.plan else {
-        lines.push("Budget      none yet: it follows the migration to feature level 13".into());
+        lines.push("Budget      none yet".into());
         return lines.join("\n");
     };
     lines.push(format!(

@@ -18,7 +18,6 @@ mod migrate;
 mod promote;
 mod publish;
 mod publish_command;
-mod released_jobs;
 mod removed_endpoints;
 mod source;
 mod sources;

@@ -43,7 +43,7 @@ pub struct EventsArgs {
     #[command(flatten)]
     range: TimeRangeArgs,
     /// Follow new events until Ctrl-C; with json, one object per line
-    #[arg(short, long, conflicts_with_all = ["watch", "until", "to"])]
+    #[arg(short, long, conflicts_with_all = ["watch", "until"])]
     follow: bool,
     #[command(flatten)]
     watch: WatchArgs,
@@ -71,7 +71,7 @@ impl EventsArgs {
             anyhow::Ok(EventFilter {
                 node_id: node_id.clone(),
                 lowercase_text: self.search.as_deref().map(str::to_lowercase),
-                range: self.range.resolve()?,
+                range: self.range.resolve(),
             })
         };
         let page_size = if filter()?.is_empty() {
@@ -164,7 +164,7 @@ mod tests {
         let filter = EventFilter {
             node_id: Some("a".into()),
             lowercase_text: Some("down".into()),
-            range: range.resolve().expect("a range"),
+            range: range.resolve(),
         };
         let first = serde_json::from_value(first).expect("a page");
         let list = collect_newest(&client, "/e?", first, 5, &filter).await;

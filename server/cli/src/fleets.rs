@@ -210,11 +210,8 @@ impl FleetsCommand {
 /// Warns about the features that KrakenD CE lacks, and prompts a user at a terminal. The manager
 /// refuses the protections among them that are not declared.
 async fn confirm_lost_features(client: &ApiClient, fleet: &str) -> anyhow::Result<()> {
-    // An older manager lacks this path. The next request reports any other error.
-    let found = client
-        .get::<api::EmbeddedFeatures>(&fleet_path(fleet, "/embedded-features"))
-        .await;
-    let features = found.map(|it| it.features).unwrap_or_default();
+    let path = fleet_path(fleet, "/embedded-features");
+    let features = client.get::<api::EmbeddedFeatures>(&path).await?.features;
     for feature in &features {
         krakend_log::print_stderr!("warning: {feature}");
     }

@@ -21,7 +21,7 @@ pub use enforcement::{EnforcementFlags, set_enforcement};
 pub use flags::{HEADING, PolicyFlags};
 use format::format_policy;
 pub use judge_flags::RolloutJudgeFlags;
-use lookup::{fetch, require_judge_support};
+use lookup::fetch;
 
 #[derive(clap::Args)]
 pub struct FleetPolicyArgs {
@@ -70,9 +70,6 @@ impl FleetPolicyArgs {
     pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         let (fleet, flags) = (self.fleet.as_str(), &self.flags);
         self.check_usage()?;
-        if !self.judge.is_empty() {
-            require_judge_support(&fetch(client, fleet).await?)?;
-        }
         self.promotion.store(client, fleet).await?;
         let path = fleet_path(fleet, "/policy");
         let mut fleet_policy = match self.preset {

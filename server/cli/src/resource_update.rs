@@ -83,7 +83,7 @@ pub async fn update_confirmed<T: Resource, B: Serialize>(
 async fn replace<T: Resource, B: Serialize>(
     client: &ApiClient,
     path: &str,
-    mut hidden: HiddenSettings,
+    hidden: HiddenSettings,
     confirmation: RemovalConfirmation,
     change: impl Fn(Option<T>) -> anyhow::Result<B>,
 ) -> anyhow::Result<Vec<u8>> {
@@ -106,14 +106,6 @@ async fn replace<T: Resource, B: Serialize>(
             Err(error) if has_kind(&error, "stale-resource") && attempt < MAX_ATTEMPTS => {
                 attempt += 1
             }
-            // A group below feature level 13 has no conditional writes.
-            Err(error) if has_kind(&error, "feature-level") => return client.request(put()).await,
-            Err(error) if retains && has_kind(&error, "bad-query") => {
-                krakend_log::print_stderr!(
-                    "warning: this manager is too old to retain CA certificates and credentials: if there were any, repeat the command with their flags"
-                );
-                hidden = HiddenSettings::Reset;
-            }
             result => return result,
         }
     }
@@ -134,13 +126,6 @@ pub async fn read<T: Resource>(
     let response = match client.open_stream(&request).await {
         Ok(response) => response,
         Err(error) if has_status(&error, StatusCode::NOT_FOUND) => return Ok(absent),
-        // An older manager can write some resources, but not show them.
-        Err(error) if has_status(&error, StatusCode::METHOD_NOT_ALLOWED) => {
-            return Ok(StoredResource {
-                value: None,
-                precondition: None,
-            });
-        }
         Err(error) => return Err(error),
     };
     let etag = response
@@ -212,28 +197,5 @@ mod tests {
             requests[3].contains(r#""second_person":true"#),
             "{requests:?}"
         );
-    }
-
-    #[tokio::test]
-    async fn a_group_without_conditional_writes_gets_a_plain_one() {
-        let requests = allow_trials(vec![
-            ("200 OK\r\netag: \"a\"", "{}".into()),
-            conflict("feature-level"),
-            ("200 OK", String::new()),
-        ])
-        .await;
-        assert!(!requests[2].contains("if-match"), "{requests:?}");
-    }
-
-    #[tokio::test]
-    async fn a_manager_that_lacks_the_parameter_retain_gets_a_write_without_it() {
-        let stored = || ("200 OK", "{}".to_owned());
-        let requests =
-            allow_trials(vec![stored(), conflict("bad-query"), stored(), stored()]).await;
-        assert!(
-            requests[1].starts_with("PUT /e?retain=true "),
-            "{requests:?}"
-        );
-        assert!(requests[3].starts_with("PUT /e "), "{requests:?}");
     }
 }

@@ -20,7 +20,6 @@ use super::{
     fleet_lookup,
     hint::fleet_flag,
     output::OutputFormat,
-    policy::{self, lookup::require_judge_support},
     response_error::ApiResponseError,
     tables::variant_name,
     watch::WatchArgs,
@@ -185,10 +184,7 @@ impl RolloutCommand {
 impl RetryRolloutArgs {
     async fn run(&self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         let RolloutActionArgs { selector, wait } = &self.action_args;
-        if self.accept || self.start.has_flags() {
-            require_judge_support(&policy::lookup::fetch(client, &selector.fleet).await?)?;
-        }
-        let mut parameters = self.start.prepare(client, &selector.fleet).await?;
+        let mut parameters = self.start.prepare(client, &selector.fleet).await;
         parameters.extend(self.accept.then(|| "accept=true".to_owned()));
         selector
             .perform(client, Action::Retry, &parameters, Some(*wait), output)

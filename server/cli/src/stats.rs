@@ -34,9 +34,6 @@ pub struct StatsArgs {
     backend: Option<String>,
     #[command(flatten)]
     range: TimeRangeArgs,
-    /// The former way to write --since, in seconds
-    #[arg(long, hide = true, default_value_t = 3600, conflicts_with_all = ["since", "until", "from", "to"])]
-    range_s: u64,
     /// Time series resolution, such as 60s or 1h, or 10s for the last few minutes; the series is shown with --backend and in json
     /// and yaml output [default: the finest available]
     #[arg(long)]
@@ -172,7 +169,7 @@ impl StatsArgs {
             query.extend(self.range.to_query());
         }
         if !self.range.has_start() {
-            query.push(("range_s", Some(self.range_s.to_string())));
+            query.push(("range_s", Some("3600".into())));
         }
         with_query("/v1/statistics", &query)
     }
@@ -204,9 +201,10 @@ mod tests {
     fn a_range_that_ends_now_is_measured_by_the_manager() {
         for (flags, expected) in [
             ("--since 10m", "range_s=600"),
-            ("--range-s 5", "range_s=5"),
-            ("--from a --to b", "from=a&to=b"),
-            ("--to b", "to=b&range_s=3600"),
+            (
+                "--until 2026-11-21",
+                "to=2026-11-22T00%3A00%3A00Z&range_s=3600",
+            ),
             (
                 "--since 2026-11-21T22:00:00Z",
                 "from=2026-11-21T22%3A00%3A00Z",

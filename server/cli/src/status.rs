@@ -1,6 +1,7 @@
 //! `status`: summarises the group's health on one screen and in the exit code.
 
-use std::{collections::BTreeMap, time::Duration};
+use anyhow::Context as _;
+use std::time::Duration;
 
 use krakend_api as api;
 use krakend_format as format;
@@ -9,11 +10,10 @@ use serde::Serialize;
 use super::{
     client::{ApiClient, ApiRequest},
     fleet_lookup::{STALE_READ, all_fleets},
-    node_lookup,
     output::{EXIT_DEGRADED, ExitCodeError, OutputFormat},
     rollout::{
         fleet_lines::{FleetRolloutStatus, fleet_lines},
-        progress::{count_live_nodes, is_live, version_progress},
+        progress::version_progress,
     },
     table::{HighlightColour, has_colours, highlighted},
     tables::{plural, variant_name},
@@ -37,7 +37,7 @@ struct GroupDetails {
     license: api::License,
     fleets: api::FleetList,
     managers: api::ManagerList,
-    /// Older managers lack the endpoints for measurements and feature levels.
+    /// A token that is bound to fleets may not read these two.
     measurements: Option<api::Measurements>,
     levels: Option<api::FeatureLevel>,
 }
@@ -90,9 +90,9 @@ async fn fetch_summary(client: &ApiClient) -> anyhow::Result<StatusSummary> {
         && client.servers().len() > 1
         && let Some((manager, status)) = find_manager_with_leader(client).await
     {
-        return build_summary(&manager, status, fetch_details(&manager).await?).await;
+        return build_summary(status, fetch_details(&manager).await?);
     }
-    build_summary(client, status, details?).await
+    build_summary(status, details?)
 }
 
 async fn fetch_details(client: &ApiClient) -> anyhow::Result<GroupDetails> {
@@ -105,11 +105,7 @@ async fn fetch_details(client: &ApiClient) -> anyhow::Result<GroupDetails> {
     })
 }
 
-async fn build_summary(
-    client: &ApiClient,
-    status: api::GroupStatus,
-    details: GroupDetails,
-) -> anyhow::Result<StatusSummary> {
+fn build_summary(status: api::GroupStatus, details: GroupDetails) -> anyhow::Result<StatusSummary> {
     let GroupDetails {
         license,
         fleets,
@@ -117,26 +113,17 @@ async fn build_summary(
         measurements,
         levels,
     } = details;
-    // The list of all nodes is large, and only needed because older managers do not count them.
-    let is_counted = fleets.fleets.iter().all(|fleet| fleet.live_nodes.is_some());
-    let mut nodes = Vec::new();
-    if !is_counted || status.health.is_none() {
-        nodes = node_lookup::fetch_all_stale(client).await?;
-    }
     let mut rollouts = Vec::new();
     let mut nodes_draining = 0;
     for fleet in &fleets.fleets {
-        let counts = fleet
-            .live_nodes
-            .unwrap_or_else(|| count_live_nodes(fleet, &nodes));
+        let counts = fleet.live_nodes.unwrap_or_default();
         nodes_draining += counts.draining;
         rollouts.push(FleetRolloutStatus {
             rollout: version_progress(fleet, counts),
             staged: fleet.rollout.clone(),
         });
     }
-    let for_older_manager = || api::GroupHealth::evaluate(&status, &license, &refusals(&nodes));
-    let health = status.health.clone().unwrap_or_else(for_older_manager);
+    let health = status.health.clone().context("the status has no health")?;
     Ok(StatusSummary {
         feature_level_due: levels.as_ref().and_then(available_level),
         healthy: health.healthy,
@@ -182,31 +169,6 @@ fn furthest_behind(managers: &[api::Manager]) -> Option<ReplicationLag> {
         })
     });
     lags.max_by_key(|it| (it.entries, it.ms))
-}
-
-/// Counts the nodes' refusals by fleet and version. Each node is compared with its own desired version, which during and after
-/// a staged rollout need not be the newest.
-fn refusals(nodes: &[api::Node]) -> Vec<api::VersionRefusals> {
-    let mut refusing = BTreeMap::<_, u32>::new();
-    for node in nodes
-        .iter()
-        .filter(|it| is_live(it) && it.refusal.is_some())
-    {
-        if let Some(version) = node
-            .desired_version
-            .filter(|it| node.applied_version != Some(*it))
-        {
-            *refusing.entry((&node.fleet, version)).or_default() += 1;
-        }
-    }
-    let counts = refusing.into_iter();
-    counts
-        .map(|((fleet, version), nodes)| api::VersionRefusals {
-            fleet: fleet.clone(),
-            version,
-            nodes,
-        })
-        .collect()
 }
 
 fn available_level(levels: &api::FeatureLevel) -> Option<u32> {
@@ -364,21 +326,6 @@ fn lag_line(lag: &ReplicationLag) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::test_support;
-
-    #[test]
-    fn a_node_is_a_problem_only_where_it_refuses_its_own_desired_version() {
-        let node = |applied, desired| api::Node {
-            applied_version: Some(applied),
-            desired_version: Some(desired),
-            refusal: Some("no".into()),
-            ..test_support::node("a", "a", "active")
-        };
-        assert_eq!(refusals(&[node(1, 1), node(2, 2)]), []);
-        let counts = refusals(&[node(2, 1), node(1, 2), node(1, 2)]);
-        let counts = Vec::from_iter(counts.iter().map(|it| (it.version, it.nodes)));
-        assert_eq!(counts, [(1, 1), (2, 2)]);
-    }
 
     #[test]
     fn the_manager_that_is_furthest_behind_is_shown_and_never_the_leader() {

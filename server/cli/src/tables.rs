@@ -48,7 +48,7 @@ pub fn without_control_characters(text: &str) -> String {
     text.replace(is_unsafe, "\u{fffd}")
 }
 
-/// Formats one line for each kind of finding. An older manager sends no summary, so then each occurrence gets a line.
+/// Formats one line for each kind of finding. Without a summary, each occurrence gets a line.
 pub fn findings(findings: &[api::Finding], summary: &[api::FindingSummary]) -> Vec<String> {
     if summary.is_empty() {
         return findings.iter().map(finding).collect();

@@ -3,7 +3,6 @@
 pub mod publish;
 
 use anyhow::{Context, bail, ensure};
-use http::StatusCode;
 use krakend_api as api;
 use krakend_document::short_namespace;
 use serde_json::{Value, json};
@@ -15,7 +14,6 @@ use crate::{
     output::OutputFormat,
     removal::RemovalConfirmation,
     resource_update::update_confirmed,
-    response_error::has_status,
     tables::{format_labelled, or_dash, plural, table},
 };
 
@@ -87,20 +85,7 @@ pub fn team_path(fleet: &str, team: &str, suffix: &str) -> String {
     fleet_path(fleet, &format!("/teams/{}{suffix}", percent_encode(team)))
 }
 
-/// False for a manager that is older than teams.
-pub async fn has_teams(client: &ApiClient, fleet: &str) -> anyhow::Result<bool> {
-    match client
-        .get::<api::TeamList>(&fleet_path(fleet, "/teams?limit=1"))
-        .await
-    {
-        Ok(list) => Ok(!list.teams.is_empty()),
-        Err(error) if has_status(&error, StatusCode::NOT_FOUND) => Ok(false),
-        Err(error) => Err(error),
-    }
-}
-
-/// Fails if the fleet lacks the team. A manager that is older than teams would ignore `team=` in a
-/// query, and answer for the whole fleet.
+/// Fails if the fleet lacks the team.
 pub async fn ensure_team_exists(
     client: &ApiClient,
     fleet: &str,

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use anyhow::Context as _;
 use jiff::{Timestamp, civil::Date, tz::TimeZone};
 use krakend_settings::parse_duration;
 
@@ -16,14 +15,6 @@ pub struct TimeRangeArgs {
     /// End of the time range, written like --since [default: now]
     #[arg(long, value_name = "TIME", value_parser = RangeBound::parse)]
     until: Option<RangeBound>,
-    // These two are no plain aliases, because the manager validates their values: scripts get exit
-    // code 1 for an invalid time, and not the 2 of a usage error.
-    /// The former name of --since
-    #[arg(long, hide = true, conflicts_with = "since")]
-    from: Option<String>,
-    /// The former name of --until
-    #[arg(long, hide = true, conflicts_with = "until")]
-    to: Option<String>,
 }
 
 #[derive(Clone, Copy)]
@@ -83,11 +74,11 @@ impl TimeRange {
 
 impl TimeRangeArgs {
     pub fn has_start(&self) -> bool {
-        self.since.is_some() || self.from.is_some()
+        self.since.is_some()
     }
 
     pub fn has_end(&self) -> bool {
-        self.until.is_some() || self.to.is_some()
+        self.until.is_some()
     }
 
     /// The length of a range that ends now, which a manager can measure with its own clock.
@@ -103,22 +94,16 @@ impl TimeRangeArgs {
         let now = Timestamp::now();
         let format = |bound: RangeBound| bound.resolve(now).to_string();
         let until = self.until.map(RangeBound::as_end);
-        [
-            ("from", self.since.map(format).or(self.from.clone())),
-            ("to", until.map(format).or(self.to.clone())),
-        ]
+        [("from", self.since.map(format)), ("to", until.map(format))]
     }
 
     /// Returns the range for a command that filters by itself.
-    pub fn resolve(&self) -> anyhow::Result<TimeRange> {
-        let [start, end] = self.to_query().map(|(name, value)| {
-            let time = value.as_deref().map(str::parse).transpose();
-            time.with_context(|| format!("--{name}: expected a time like 2026-11-21T10:00:00Z"))
-        });
-        Ok(TimeRange {
-            start: start?,
-            end: end?,
-        })
+    pub fn resolve(&self) -> TimeRange {
+        let now = Timestamp::now();
+        TimeRange {
+            start: self.since.map(|bound| bound.resolve(now)),
+            end: self.until.map(|bound| bound.as_end().resolve(now)),
+        }
     }
 }
 
@@ -129,7 +114,7 @@ mod tests {
 
     fn range(line: &str) -> TimeRange {
         let args: TimeRangeArgs = parse_args(line).expect(line);
-        args.resolve().expect(line)
+        args.resolve()
     }
 
     #[test]
@@ -137,10 +122,8 @@ mod tests {
         let TimeRange { start, end } = range("--since 2h --until 30m");
         let length = end.expect("an end").duration_since(start.expect("a start"));
         assert_eq!(length.as_mins(), 90);
-        for flag in ["--since", "--from"] {
-            let start = range(&format!("{flag} 2026-11-21T23:00:00+01:00")).start;
-            assert_eq!(start, "2026-11-21T22:00:00Z".parse().ok());
-        }
+        let start = range("--since 2026-11-21T23:00:00+01:00").start;
+        assert_eq!(start, "2026-11-21T22:00:00Z".parse().ok());
         assert_eq!(range("--since 9999999d").start, Some(Timestamp::UNIX_EPOCH));
     }
 
@@ -152,9 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_without_its_zone_and_two_starts_are_rejected() {
-        for line in ["--since 2026-11-21T22:00:00", "--since 1h --from a"] {
-            assert!(parse_args::<TimeRangeArgs>(line).is_err(), "{line}");
-        }
+    fn a_time_without_its_zone_is_rejected() {
+        assert!(parse_args::<TimeRangeArgs>("--since 2026-11-21T22:00:00").is_err());
     }
 }

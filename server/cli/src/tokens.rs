@@ -138,7 +138,6 @@ impl TokenCommand {
                     "name": name, "role": role, "ttl_s": ttl, "fleets": parse_fleet_scope(&fleets)?,
                     "requests_per_s": requests_per_s, "concurrent": concurrent,
                 });
-                // Released managers reject these fields, so they are sent only if they are needed.
                 grants::add_to_request(&mut body, grant, team)?;
                 // Without this field, a manager of 0.4.0 would let the token read all fleets.
                 if !fleets.is_empty() {

@@ -9,7 +9,7 @@ use krakend_log::print_stderr;
 
 use crate::{
     api_path::fleet_path, client::ApiClient, configuration::parse_variable, hint::fleet_flag,
-    output::OutputFormat, resource_update::update, response_error::ApiResponseError, tables::table,
+    output::OutputFormat, resource_update::update, tables::table,
 };
 
 #[derive(clap::Args)]
@@ -84,20 +84,9 @@ impl VariablesArgs {
 pub struct FleetValues(pub BTreeMap<String, String>);
 
 impl FleetValues {
-    /// An older manager has none.
     pub async fn fetch(client: &ApiClient, fleet: &str) -> anyhow::Result<Self> {
-        let path = fleet_path(fleet, "/variables");
-        match client.get::<api::FleetVariables>(&path).await {
-            Ok(stored) => Ok(Self(stored.variables)),
-            Err(error)
-                if error
-                    .downcast_ref()
-                    .is_some_and(ApiResponseError::is_unknown_route) =>
-            {
-                Ok(Self::default())
-            }
-            Err(error) => Err(error),
-        }
+        let stored: api::FleetVariables = client.get(&fleet_path(fleet, "/variables")).await?;
+        Ok(Self(stored.variables))
     }
 
     pub fn select(&self, is_wanted: impl Fn(&str) -> bool) -> BTreeMap<String, String> {

@@ -6,8 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ClusterState, Command, FleetName, ManagerId, Millis};
 
-/// The feature level that introduced these events.
-pub const ALARM_EVENT_LEVEL: u32 = 11;
 /// Maximum number of raised alarms. Further ones emit no events, but still appear as alarms.
 pub(crate) const MAX_RAISED_ALARMS: usize = 1_000;
 

@@ -7,8 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::{DestinationConfig, EndpointPattern, FleetName, IncidentObservation, Millis};
 
-/// The feature level from which the records of this module are stored.
-pub const ALERTING_LEVEL: u32 = 13;
 pub const MAX_OBJECTIVES_PER_FLEET: usize = 200;
 
 pub type IncidentLabels = BTreeMap<String, String>;
@@ -236,7 +234,7 @@ impl std::fmt::Display for LabelMatchers {
 }
 
 impl DestinationRouting {
-    /// The routing of a destination without a record, as all are below [`ALERTING_LEVEL`].
+    /// The routing of a destination without a record, as all are below level 13.
     /// Programs that read JSON expect each incident, and an Alertmanager groups by itself.
     pub fn implied_by(config: &DestinationConfig) -> Self {
         use crate::NotificationFormat::{MicrosoftTeams, PagerDuty, Slack};

@@ -7,7 +7,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::table::{FirstFormat, Format};
 use crate::{
-    ChangeId, Digest, FleetName, Millis, RIGHTS_LEVEL, SAFE_DEFAULTS_LEVEL, TokenId, TokenRole,
+    ApplyRule, ChangeId, Digest, FleetName, Millis, SAFE_DEFAULTS_LEVEL, TokenId, TokenRole,
 };
 
 /// One record of an append-only audit trail.
@@ -61,7 +61,7 @@ impl FirstFormat for AuditRecordV1 {}
 
 impl Format for AuditRecord {
     const VERSION: u8 = 2;
-    const LEVEL: u32 = RIGHTS_LEVEL;
+    const LEVEL: u32 = ApplyRule::Grants.level();
     type Previous = AuditRecordV1;
 
     fn migrate(old: AuditRecordV1) -> Self {

@@ -10,9 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ClusterState, Command, DEFAULT_STATISTICS_BYTES, MIN_STATISTICS_BYTES};
 
-/// The feature level of budgets, closed windows and compact samples.
-pub const BUDGET_LEVEL: u32 = 13;
-
 const MIB: u64 = 1 << 20;
 /// The memory that a manager needs besides its state: the program, caches and buffers.
 pub const PROCESS_BYTES: u64 = 192 * MIB;
@@ -200,9 +197,6 @@ pub(crate) fn limit_without_cut(target_bytes: u64, current_limit: u64, used_byte
 
 /// Returns the command that brings the state's budget in line with the observation, if it differs.
 pub fn plan_budget(state: &ClusterState, observed: &BudgetObservation) -> Option<Command> {
-    if state.meta().feature_level < BUDGET_LEVEL {
-        return plan_statistics_limit(state, observed);
-    }
     let budget = StateBudget::plan(observed, state.budget())?;
     // The first budget waits for the migration, which shrinks the statistics to a third. It would freeze them at their former size.
     let is_migrating = state.budget().is_none() && state.has_windows_to_close();
@@ -210,19 +204,4 @@ pub fn plan_budget(state: &ClusterState, observed: &BudgetObservation) -> Option
         return None;
     }
     Some(Command::SetBudget(Box::new(budget)))
-}
-
-/// Below feature level 13 nothing could confirm a lower budget, so only the setting limits the statistics.
-fn plan_statistics_limit(state: &ClusterState, observed: &BudgetObservation) -> Option<Command> {
-    let configured_bytes = observed
-        .configured_bytes
-        .unwrap_or(DEFAULT_STATISTICS_BYTES);
-    let max_bytes = configured_bytes.max(MIN_STATISTICS_BYTES);
-    if max_bytes == state.series_meta().max_bytes {
-        return None;
-    }
-    Some(Command::SetStatisticsLimit {
-        max_bytes,
-        by: observed.leader.clone(),
-    })
 }

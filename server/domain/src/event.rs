@@ -30,7 +30,7 @@ impl ClusterEvent {
             .filter(|_| self.kind != EventKind::LeaderElected)
     }
 
-    /// The term of an election that was recorded at [`crate::INCIDENT_LEVEL`] or above.
+    /// The term of an election that was recorded at level 12 or above.
     pub fn term(&self) -> Option<u64> {
         self.version
             .filter(|_| self.kind == EventKind::LeaderElected)

@@ -6,9 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::{FleetName, TeamMemberships, TokenGrant, TokenRole};
 
-/// The feature level from which rights add up, and restores are reviewed.
-pub const RIGHTS_LEVEL: u32 = 14;
-
 /// Append variants at the end: the position is the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum GrantKind {

@@ -7,15 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Digest, FleetName, Grant, GrantKind, GrantSet, Millis, RIGHTS_LEVEL, ResourceKey, SecretText,
+    Digest, FleetName, Grant, GrantKind, GrantSet, Millis, ResourceKey, SecretText,
     TeamMemberships, TokenId, TokenRecord, TokenRole, TokenScope,
 };
 
 use crate::table::Format;
 pub use formats::{SignInProviderV1, SignInRuleV1};
 
-/// The feature level of token details, sign-in, enforced policies and conditional updates.
-pub const IDENTITY_LEVEL: u32 = 13;
 /// A token remembers this many of the tokens that it descends from.
 const MAX_CREATORS: usize = 16;
 
@@ -107,7 +105,7 @@ pub enum TokenOrigin {
     Login { parent: TokenId },
 }
 
-/// The metadata of a token, stored from [`IDENTITY_LEVEL`] on. This is a separate record, because the
+/// The metadata of a token, stored from level 13 on. This is a separate record, because the
 /// stored format of [`TokenRecord`] cannot gain fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenDetails {
@@ -144,7 +142,7 @@ pub struct AccessSettings {
 /// Append variants at the end: the position is the stored format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RuleCombination {
-    /// The group has had no rule below [`RIGHTS_LEVEL`], so they add up.
+    /// The group has had no rule below level 14, so they add up.
     #[default]
     Initial,
     /// Its rules were written for the highest role, and an upgrade widens nobody's access.
@@ -274,7 +272,6 @@ pub enum IdentityCommand {
         name: String,
         rule: Option<SignInRuleV1>,
     },
-    /// This and the following variants need [`RIGHTS_LEVEL`].
     CreateTokenV2 {
         token: NewToken,
         grants: GrantSet,
@@ -354,19 +351,6 @@ impl IdentityCommand {
                 name,
                 rule: rule.as_ref().map(Format::downgrade),
             },
-        }
-    }
-
-    pub(crate) fn needs_level(&self) -> u32 {
-        match self {
-            Self::CreateToken(_)
-            | Self::ExchangeToken { .. }
-            | Self::DeriveToken { .. }
-            | Self::RecordTokenUse(_)
-            | Self::SetAccessSettings(_)
-            | Self::SetProvider { .. }
-            | Self::SetRule { .. } => IDENTITY_LEVEL,
-            _ => RIGHTS_LEVEL,
         }
     }
 }

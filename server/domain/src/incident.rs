@@ -9,8 +9,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::{DeliveredState, FleetName, Millis, NodeId};
 
-/// The feature level from which incidents are stored, and notifications are sent.
-pub const INCIDENT_LEVEL: u32 = 12;
 /// Further problems are shown, but neither stored nor notified.
 pub const MAX_OPEN_INCIDENTS: usize = 1_000;
 /// Beyond this number of incidents, the oldest one that has ended is pruned.

@@ -7,8 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::{HOUR_MS, Millis, RequestRatio};
 
-/// The feature level from which the counts are stored, and a policy can require declarations.
-pub const USAGE_LEVEL: u32 = 14;
 /// A name is in use for this long after a request had it, which covers weekly jobs.
 pub const NAME_RETENTION_MS: u64 = 8 * 24 * HOUR_MS;
 /// An endpoint without a successful request for this long is forgotten.

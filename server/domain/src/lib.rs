@@ -34,6 +34,7 @@ mod node_operations;
 mod node_profile;
 mod notification;
 mod outcome;
+mod plural;
 mod promotion;
 mod record;
 mod resource;
@@ -55,15 +56,15 @@ mod upload;
 mod version;
 
 pub use access::{
-    ACCESS_LEVEL, AccessChange, AccessCommand, AccessEntry, AccessList, AccessListMeta,
-    AccessRecord, AccessSubject, ApiKeyUsage, MAX_ACCESS_BATCH, MAX_ACCESS_ENTRIES, NewApiKey,
-    RecoveredEntries, api_key_digest, revocation_digest,
+    AccessChange, AccessCommand, AccessEntry, AccessList, AccessListMeta, AccessRecord,
+    AccessSubject, ApiKeyUsage, MAX_ACCESS_BATCH, MAX_ACCESS_ENTRIES, NewApiKey, RecoveredEntries,
+    api_key_digest, revocation_digest,
 };
-pub use alarm_event::{ALARM_EVENT_LEVEL, AlarmEventKey, AlarmEventTracker};
+pub use alarm_event::{AlarmEventKey, AlarmEventTracker};
 pub use alerting::{
-    ALERTING_LEVEL, AlertingCommand, BadResponse, CauseKind, DestinationRouting, IncidentCause,
-    IncidentDetails, IncidentLabels, LabelMatchers, LabelSilence, MAX_OBJECTIVES_PER_FLEET,
-    Objective, RecoveryLevel,
+    AlertingCommand, BadResponse, CauseKind, DestinationRouting, IncidentCause, IncidentDetails,
+    IncidentLabels, LabelMatchers, LabelSilence, MAX_OBJECTIVES_PER_FLEET, Objective,
+    RecoveryLevel,
 };
 pub use audit::{
     AuditActor, AuditAnchor, AuditChainError, AuditChannel, AuditRecord, ServedChange,
@@ -71,18 +72,18 @@ pub use audit::{
 pub use audit_chain::{AuditChain, AuditTrail, ObservedRequest};
 pub use backup::{BackupReport, BackupStatus, FailedBackup, SavedBackup};
 pub use budget::{
-    BUDGET_LEVEL, Bottleneck, BudgetObservation, ManagerCapacity, ManagerResource, PROCESS_BYTES,
-    StateBudget, VoterCapacity, plan_budget,
+    Bottleneck, BudgetObservation, ManagerCapacity, ManagerResource, PROCESS_BYTES, StateBudget,
+    VoterCapacity, plan_budget,
 };
 pub use catalog::{
     CatalogCommand, CatalogProgress, EndpointRecord, EndpointRevision, EndpointTraffic,
     FleetTraffic, MAX_ENDPOINT_REVISIONS, MAX_REMOVED_ENDPOINTS, RevisionKind, RevisionOrigin,
 };
 pub use change::{
-    Approval, CHANGE_LEVEL, Change, ChangeCommand, ChangeContent, ChangeEffect, ChangeId,
-    ChangeKind, ChangeReceipt, ChangeRequest, ChangeStatus, Commit, ComposedVersion,
-    ContentDigests, Decision, MovedPrefixes, Owner, PrefixSet, Proposal, QueueBlocker, QueueStep,
-    Repetition, Rules, STALL_TIMEOUT_MS, Submitter, TeamContent, UndoTarget,
+    Approval, Change, ChangeCommand, ChangeContent, ChangeEffect, ChangeId, ChangeKind,
+    ChangeReceipt, ChangeRequest, ChangeStatus, Commit, ComposedVersion, ContentDigests, Decision,
+    MovedPrefixes, Owner, PrefixSet, Proposal, QueueBlocker, QueueStep, Repetition, Rules,
+    STALL_TIMEOUT_MS, Submitter, TeamContent, UndoTarget,
 };
 pub use clock::{
     ClockAdvance, ClockHold, ClockRecord, ClockVerdict, MAX_JUMP_MS, MAX_OFFSET_MS, advance_time,
@@ -93,26 +94,24 @@ pub use command::{
 };
 pub use contact_loss::ContactLossRules;
 pub use event::{ClusterEvent, EventKind};
-pub use grant::{Grant, GrantKind, GrantSet, RIGHTS_LEVEL, SingleRole};
+pub use grant::{Grant, GrantKind, GrantSet, SingleRole};
 pub use idempotency::IdempotencyRecord;
 pub use identity::{
-    AccessSettings, BrowserClient, IDENTITY_LEVEL, Identity, IdentityCommand, NewToken,
-    RuleCombination, SignInProvider, SignInProviderV1, SignInRule, SignInRuleV1, TokenDetails,
-    TokenGrant, TokenOrigin,
+    AccessSettings, BrowserClient, Identity, IdentityCommand, NewToken, RuleCombination,
+    SignInProvider, SignInProviderV1, SignInRule, SignInRuleV1, TokenDetails, TokenGrant,
+    TokenOrigin,
 };
 pub use ids::{Digest, DigestError, FleetName, FleetNameError, ManagerId, NodeId, TokenId};
 pub use incident::{
-    ENDPOINTS_GONE_KIND, GATEWAY_CERTIFICATE_KIND, INCIDENT_LEVEL, Incident,
-    IncidentAcknowledgement, IncidentCommand, IncidentKey, IncidentObservation, IncidentSeverity,
-    IncidentSilence, IncidentStatus, IncidentSubject, IncidentValue, MAX_INCIDENTS,
-    MAX_OPEN_INCIDENTS, REQUESTS_REFUSED_KIND, TRAFFIC_FALLEN_KIND,
+    ENDPOINTS_GONE_KIND, GATEWAY_CERTIFICATE_KIND, Incident, IncidentAcknowledgement,
+    IncidentCommand, IncidentKey, IncidentObservation, IncidentSeverity, IncidentSilence,
+    IncidentStatus, IncidentSubject, IncidentValue, MAX_INCIDENTS, MAX_OPEN_INCIDENTS,
+    REQUESTS_REFUSED_KIND, TRAFFIC_FALLEN_KIND,
 };
-pub use input_usage::{
-    CountedEndpoint, EndpointRoute, InputReport, InputUsage, NameUsage, USAGE_LEVEL,
-};
+pub use input_usage::{CountedEndpoint, EndpointRoute, InputReport, InputUsage, NameUsage};
 pub use key_usage::{
-    CATALOG_LEVEL, CallerSummary, CallerTable, Day, DayRange, KeyActivity, MAX_CALLER_PAIRS,
-    PeriodUsage, USAGE_SHARDS, UsageBatch, UsageBlockKey, UsageCounts, UsageKind, UsageSlot,
+    CallerSummary, CallerTable, Day, DayRange, KeyActivity, MAX_CALLER_PAIRS, PeriodUsage,
+    USAGE_SHARDS, UsageBatch, UsageBlockKey, UsageCounts, UsageKind, UsageSlot,
 };
 pub use keyring::{GossipKeyId, GossipKeyRecord, GossipKeyring};
 pub use license::{
@@ -132,19 +131,19 @@ pub use node::{
     NodeState, SeatStatus, VersionRefusal, is_enterprise_version,
 };
 pub use node_condition::{
-    CONDITION_DELAY, CONDITION_LEVEL, ConditionPlanner, NodeCondition, NodeConditionKind,
-    NodeConditions, NodeObservation, SessionObservation,
+    CONDITION_DELAY, ConditionPlanner, NodeCondition, NodeConditionKind, NodeConditions,
+    NodeObservation, SessionObservation,
 };
 pub use node_operations::{ActiveDrain, DrainOrder, FileDrift};
 pub use node_profile::{
-    CertificateValidity, EjectedHost, LimiterStatus, MAX_EJECTED_HOSTS, NodeCapability,
-    NodeProfile, PROFILE_LEVEL,
+    CertificateValidity, EjectedHost, LimiterStatus, MAX_EJECTED_HOSTS, NodeCapability, NodeProfile,
 };
 pub use notification::{
     DeliveredState, DeliveryFailure, Destination, DestinationConfig, MAX_DESTINATIONS,
-    MICROSOFT_TEAMS_LEVEL, NotificationCommand, NotificationFormat, SecretText,
+    NotificationCommand, NotificationFormat, SecretText,
 };
 pub use outcome::{ApplyOutcome, CommandError, CommandOutput};
+pub use plural::plural;
 pub use promotion::{
     FleetVariables, PromotionCommand, PromotionRule, SourceDocument, SourceRecord, SourceRollback,
     UnprovenSource, Verification,
@@ -153,13 +152,12 @@ pub use record::{RecordDecodeError, RecordKey};
 pub use resource::ResourceKey;
 pub use restore_review::{RestoreReview, RevertedNode};
 pub use rollout::{
-    BackendReplacement, BatchMember, BatchSizes, CHECK_HEADERS_LEVEL, CHECK_WARNINGS_LEVEL,
-    CanarySelector, ChangeImpact, CheckCredential, CheckKind, CheckOutcome, CheckResult,
-    ComparedEndpoint, ComparisonDetails, EndpointImpact, EndpointPattern, ExpectedFinding,
-    ExternalCheck, FailureAction, FindingKind, FindingSubject, FleetJudgeConfig, JUDGE_LEVEL,
-    JudgeNote, JudgeOptions, JudgeSettings, JudgeVerdict, LowTrafficAction, MAX_EXTERNAL_CHECKS,
-    MEMBERSHIP_LEVEL, NodeAssignment, NodeCountOrPercent, NodeLabels, NodeRef, Observations,
-    PolicyEnforcement, PolicyError, PolicyViolation, ROLLOUT_LEVEL, ReportedSample, RequestRatio,
+    BackendReplacement, BatchMember, BatchSizes, CanarySelector, ChangeImpact, CheckCredential,
+    CheckKind, CheckOutcome, CheckResult, ComparedEndpoint, ComparisonDetails, EndpointImpact,
+    EndpointPattern, ExpectedFinding, ExternalCheck, FailureAction, FindingKind, FindingSubject,
+    FleetJudgeConfig, JudgeNote, JudgeOptions, JudgeSettings, JudgeVerdict, LowTrafficAction,
+    MAX_EXTERNAL_CHECKS, NodeAssignment, NodeCountOrPercent, NodeLabels, NodeRef, Observations,
+    PolicyEnforcement, PolicyError, PolicyViolation, ReportedSample, RequestRatio,
     ResolvedRolloutPolicy, ResponseMetrics, ReviewStatus, Rollout, RolloutAction, RolloutBatch,
     RolloutChange, RolloutFreeze, RolloutJudgement, RolloutOptions, RolloutPhase, RolloutPlan,
     RolloutPolicy, RolloutReason, RolloutReview, RolloutStep, RolloutWindowStatistics,
@@ -179,19 +177,20 @@ pub use series::{
     StatisticsResult, TieredWindowKey, TimeSeriesRow, TimeStepTotals, TotalsRow, WindowHeader,
     WindowTier, align_down, plan_step, query_statistics,
 };
-pub use serving::{SERVING_LEVEL, VersionHistory, VersionStatus};
+pub use serving::{VersionHistory, VersionStatus};
 pub use sketch::{EncodedSketch, LatencySketch};
+pub(crate) use state::legacy::rules::ApplyRule;
+pub use state::legacy::rules::is_released_level;
 pub use state::{
     ClusterMeta, ClusterState, DEFAULT_KEEP_VERSIONS, FleetRecord, MAX_VERSION_RECORDS,
-    MIN_KEEP_VERSIONS, StoredBundleFile, plural,
+    MIN_KEEP_VERSIONS, StoredBundleFile,
 };
 pub use statistics::{
     BackendSample, EndpointSample, SampleStreamId, SampleSummary, StatisticsSample, WINDOW_MS,
     WindowKey,
 };
 pub use team::{
-    MAX_TEAMS_PER_FLEET, TEAM_LEVEL, Team, TeamCommand, TeamMemberships, TeamRollback,
-    TeamSubmission, is_under,
+    MAX_TEAMS_PER_FLEET, Team, TeamCommand, TeamMemberships, TeamRollback, TeamSubmission, is_under,
 };
 pub use token::{JoinRole, JoinTokenRecord, TokenRecord, TokenRole, TokenScope};
 pub use topic::{TopicChanges, WatchTopic};
@@ -204,8 +203,8 @@ pub const FEATURE_LEVEL: u32 = 15;
 /// The feature level of release 0.5.0, from which `apply` has its safe defaults.
 pub const SAFE_DEFAULTS_LEVEL: u32 = 15;
 
-/// The feature level of the first release, which every binary supports.
-pub const RELEASED_LEVEL: u32 = 10;
+/// The feature level of the previous release. Nothing is proposed or served below it.
+pub const OLDEST_LEVEL: u32 = 14;
 
 /// Milliseconds. Usually a UTC timestamp since 1970, but also used for durations and for readings of a monotonic clock.
 pub type Millis = u64;

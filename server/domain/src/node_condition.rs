@@ -9,12 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::table::FirstFormat;
 use crate::{
-    ClusterState, Command, HOUR_MS, MINUTE_MS, Millis, NodeCapability, NodeId, NodeRecord,
-    NodeState, SAFE_DEFAULTS_LEVEL, format_duration,
+    ClusterState, Command, HOUR_MS, MINUTE_MS, Millis, NodeId, NodeRecord, NodeState,
+    SAFE_DEFAULTS_LEVEL, format_duration,
 };
 
-/// The feature level from which conditions are stored.
-pub const CONDITION_LEVEL: u32 = 14;
 /// How long a node may lack a session or make no progress. It outlasts a failover and the start of a KrakenD.
 pub const CONDITION_DELAY: Duration = Duration::from_secs(15);
 /// A change of the access list is overdue at this age. Under constant changes, a healthy node always lacks the newest ones.
@@ -124,9 +122,6 @@ impl ConditionPlanner {
         elapsed: Duration,
         now: Millis,
     ) -> Option<Command> {
-        if state.meta().feature_level < CONDITION_LEVEL {
-            return None;
-        }
         let mut previous = std::mem::take(&mut self.pending);
         let none = NodeConditions::default();
         let mut changes = Vec::new();
@@ -261,7 +256,7 @@ fn is_access_behind(
 ) -> bool {
     let list = state.access_list(&node.fleet);
     let revision = list.meta().revision;
-    if revision == 0 || !state.has_capability(node, NodeCapability::ApiKeys) {
+    if revision == 0 {
         return false;
     }
     if observed.access_revision.is_some() || observed.session.is_some() {

@@ -6,17 +6,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::{MINUTE_MS, Millis};
 
-/// The feature level from which node profiles are stored, so that a configuration version may require a capability that nodes
-/// announce in their profile.
-pub const PROFILE_LEVEL: u32 = 12;
-
 /// Maximum number of ejected hosts in one node's profile.
 pub const MAX_EJECTED_HOSTS: usize = 64;
 
 /// A node's capabilities, overrides and ejected backend hosts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeProfile {
-    /// The [`NodeCapability::name`] of each capability. They are stored as text, because a newer node may announce names that
+    /// The name of each capability. They are stored as text, because a newer node may announce names that
     /// this binary does not know.
     pub capabilities: BTreeSet<String>,
     /// The `KRAKEND_*` variables that override root keys of every version on this node, and `FC_ENABLE` if it is set.
@@ -77,171 +73,28 @@ pub struct EjectedHost {
     pub since_ms: Millis,
 }
 
-/// A node feature that a version may require, and that nodes of release 0.1 lack.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum NodeCapability {
-    /// The node reads syntax version 4, and translates documents for its KrakenD.
-    Syntax4,
-    /// The node renders a bundle's template with its own environment.
-    Templates,
-    /// The embedded gateway supports `backend/graphql`.
-    GraphQl,
-    /// The embedded gateway supports Martian's `header.Id`.
-    MartianHeaderId,
-    /// The embedded gateway supports wildcard routes and the catch-all.
-    Wildcards,
-    /// The embedded gateway relays WebSockets.
-    WebSockets,
-    /// The embedded gateway supports `modifier/response-headers`.
-    ResponseHeaders,
-    /// The embedded gateway supports `krakend-node/failover`.
-    Failover,
-    /// The node follows its fleet's API keys and revocations, and the embedded gateway supports `auth/api-keys`.
-    ApiKeys,
-    /// The embedded gateway supports the rate limits that a fleet shares, and tiers.
-    SharedLimits,
-    /// The embedded gateway supports `krakend-node/forward-auth`.
-    ForwardAuth,
-    /// The embedded gateway supports `krakend-node/auth`.
-    AuthAlternatives,
-    /// The embedded gateway supports `krakend-node/ip-filter`.
-    IpFilter,
-    /// The embedded gateway reads the sections of KrakenD Enterprise's plugin `ip-filter`.
-    IpFilterPlugin,
-    /// The embedded gateway supports `auth/basic`.
-    BasicAuth,
-    /// The embedded gateway gives backends an API key's name.
-    KeyNames,
-    /// The embedded gateway supports `access_log_format`.
-    AccessLogFormats,
-    /// The embedded gateway takes any number of parameters in a path.
-    ManyParameters,
-    /// The node sends a request through a document that is not published.
-    Trials,
-    /// The embedded gateway supports `krakend-node/balancing`.
-    Balancing,
-    /// The embedded gateway supports `krakend-node/concurrency`.
-    ConcurrencyLimits,
-    /// The embedded gateway supports `qos/circuit-breaker/http`.
-    HttpBreaker,
-    /// The embedded gateway supports `krakend-node/pass-through`.
-    PassThrough,
+/// A feature of nodes that a version may require, and that the previous release lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NodeCapability {
+    /// The stable name in sessions and in the API.
+    pub name: &'static str,
+    /// The namespace with which a document uses it.
+    pub namespace: &'static str,
 }
 
 impl NodeCapability {
-    pub const ALL: [Self; 23] = [
-        Self::Syntax4,
-        Self::Templates,
-        Self::GraphQl,
-        Self::MartianHeaderId,
-        Self::Wildcards,
-        Self::WebSockets,
-        Self::ResponseHeaders,
-        Self::Failover,
-        Self::ApiKeys,
-        Self::SharedLimits,
-        Self::ForwardAuth,
-        Self::AuthAlternatives,
-        Self::IpFilter,
-        Self::IpFilterPlugin,
-        Self::BasicAuth,
-        Self::KeyNames,
-        Self::AccessLogFormats,
-        Self::ManyParameters,
-        Self::Trials,
-        Self::Balancing,
-        Self::ConcurrencyLimits,
-        Self::HttpBreaker,
-        Self::PassThrough,
-    ];
+    pub const ALL: &[Self] = &[];
 
-    /// The stable name in sessions and in the API.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Syntax4 => "syntax-4",
-            Self::Templates => "templates",
-            Self::GraphQl => "graphql",
-            Self::MartianHeaderId => "martian-header-id",
-            Self::Wildcards => "wildcards",
-            Self::WebSockets => "websockets",
-            Self::ResponseHeaders => "response-headers",
-            Self::Failover => "failover",
-            Self::ApiKeys => "api-keys",
-            Self::SharedLimits => "shared-limits",
-            Self::ForwardAuth => "forward-auth",
-            Self::AuthAlternatives => "auth-alternatives",
-            Self::IpFilter => "ip-filter",
-            Self::IpFilterPlugin => "ip-filter-plugin",
-            Self::BasicAuth => "basic-auth",
-            Self::KeyNames => "key-names",
-            Self::AccessLogFormats => "access-log-formats",
-            Self::ManyParameters => "many-parameters",
-            Self::Trials => "trials",
-            Self::Balancing => "balancing",
-            Self::ConcurrencyLimits => "concurrency-limits",
-            Self::HttpBreaker => "http-breaker",
-            Self::PassThrough => "pass-through",
-        }
-    }
+    /// The managers and command lines of 0.4.0 require these names of a node.
+    const ANNOUNCED_FOR_PREVIOUS_RELEASE: &str = "syntax-4 templates graphql martian-header-id \
+        wildcards websockets response-headers failover api-keys shared-limits forward-auth \
+        auth-alternatives ip-filter ip-filter-plugin basic-auth key-names access-log-formats \
+        many-parameters trials balancing concurrency-limits http-breaker pass-through";
 
-    /// Describes the feature in words that complete the sentence "the version uses …".
-    pub fn description(self) -> &'static str {
-        match self {
-            Self::Syntax4 => "syntax version 4",
-            Self::Templates => "a template that each node renders",
-            Self::GraphQl => "backend/graphql",
-            Self::MartianHeaderId => "Martian's header.Id",
-            Self::Wildcards => "a wildcard route",
-            Self::WebSockets => "WebSockets",
-            Self::ResponseHeaders => "modifier/response-headers",
-            Self::Failover => "krakend-node/failover",
-            Self::ApiKeys => "auth/api-keys",
-            Self::SharedLimits => "a shared or tiered rate limit",
-            Self::ForwardAuth => "krakend-node/forward-auth",
-            Self::AuthAlternatives => "krakend-node/auth",
-            Self::IpFilter => "krakend-node/ip-filter",
-            Self::IpFilterPlugin => "the plugin ip-filter",
-            Self::BasicAuth => "auth/basic",
-            Self::KeyNames => "propagate_name of auth/api-keys",
-            Self::AccessLogFormats => "access_log_format",
-            Self::ManyParameters => "a path with more than 25 parameters",
-            Self::Trials => "a trial of a draft",
-            Self::Balancing => "krakend-node/balancing",
-            Self::ConcurrencyLimits => "krakend-node/concurrency",
-            Self::HttpBreaker => "qos/circuit-breaker/http",
-            Self::PassThrough => "krakend-node/pass-through",
-        }
-    }
-
-    /// Whether KrakenD CE ignores the feature, and so leaves endpoints open or unlimited.
-    pub fn is_ignored_by_community_edition(self) -> bool {
-        matches!(self, Self::ApiKeys | Self::SharedLimits | Self::BasicAuth)
-    }
-
-    /// Whether every edition of KrakenD ignores the feature, and so leaves endpoints or backends
-    /// unprotected, or lets clients claim an identity.
-    pub fn is_ignored_by_krakend(self) -> bool {
-        matches!(
-            self,
-            Self::ForwardAuth
-                | Self::AuthAlternatives
-                | Self::IpFilter
-                | Self::KeyNames
-                | Self::ConcurrencyLimits
-        )
-    }
-
-    /// Whether a node of this release has the capability. The variants are in the order of their
-    /// releases.
-    pub fn is_in_release(self, version: &str) -> bool {
-        !(version.starts_with("0.1.")
-            || (version.starts_with("0.2.") && self > Self::SharedLimits)
-            || (version.starts_with("0.3.") && self > Self::Trials))
-    }
-
-    /// Whether the capability matters only for the embedded gateway. A real KrakenD provides such a feature without the node's
-    /// help.
-    pub fn is_embedded_only(self) -> bool {
-        !matches!(self, Self::Syntax4 | Self::Templates | Self::Trials)
+    /// The names that a node of this release announces.
+    pub fn announced() -> impl Iterator<Item = String> {
+        let own = Self::ALL.iter().map(|capability| capability.name);
+        let earlier = Self::ANNOUNCED_FOR_PREVIOUS_RELEASE.split(' ');
+        earlier.chain(own).map(String::from)
     }
 }

@@ -6,10 +6,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{ClusterState, FleetName, INCIDENT_LEVEL, Incident, IncidentSeverity, Millis};
+use crate::{ClusterState, FleetName, Incident, IncidentSeverity, Millis};
 
 pub const MAX_DESTINATIONS: usize = 100;
-pub const MICROSOFT_TEAMS_LEVEL: u32 = 14;
 
 /// Append variants at the end: the position is the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,7 +19,6 @@ pub enum NotificationFormat {
     Alertmanager,
     /// Receives a request each minute while the group has a leader, and no incidents.
     Heartbeat,
-    /// Needs [`MICROSOFT_TEAMS_LEVEL`].
     MicrosoftTeams,
 }
 
@@ -33,16 +31,6 @@ impl NotificationFormat {
             Self::Alertmanager => "alertmanager",
             Self::Heartbeat => "heartbeat",
             Self::MicrosoftTeams => "msteams",
-        }
-    }
-
-    /// The lowest feature level that can store a destination with this format.
-    pub(crate) fn needs_level(self) -> u32 {
-        match self {
-            Self::Json | Self::Slack | Self::PagerDuty | Self::Alertmanager | Self::Heartbeat => {
-                INCIDENT_LEVEL
-            }
-            Self::MicrosoftTeams => MICROSOFT_TEAMS_LEVEL,
         }
     }
 }

@@ -2,10 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The feature level from which each version's [`VersionHistory`] is stored, and a fleet reverts to an earlier version if no node
-/// accepts the new one.
-pub const SERVING_LEVEL: u32 = 12;
-
 /// How far a version got towards being served by its fleet. Append variants at the end: the position is the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VersionStatus {

@@ -26,7 +26,7 @@ pub struct VersionRecord {
     ///
     /// Empty if the document has been pruned; a real document is never empty.
     pub body: Bytes,
-    /// `None` for a version from below [`crate::SERVING_LEVEL`].
+    /// `None` for a version from below level 12.
     pub history: Option<VersionHistory>,
     /// The digests of its bundle's files, or `None` for a plain document.
     pub files: Option<Vec<Digest>>,

@@ -246,6 +246,36 @@ fn domain_and_alerting_read_no_clock_no_randomness_and_do_no_io() {
     }
 }
 
+/// Product code may compare the feature level only with the previous release's and later ones.
+#[test]
+fn only_the_replay_of_old_logs_names_an_earlier_feature_level() {
+    for (path, text) in sources("server") {
+        let path = path.to_string_lossy();
+        if ["/state/legacy/", "test", "/tools/"]
+            .iter()
+            .any(|part| path.contains(part))
+        {
+            continue;
+        }
+        let product = text
+            .split("#[cfg(test)]\nmod tests {")
+            .next()
+            .unwrap_or_default();
+        for line in product
+            .lines()
+            .map(str::trim)
+            .filter(|line| !line.starts_with("//"))
+        {
+            let is_about_levels = ["feature_level", "_LEVEL: u32", ".level "]
+                .iter()
+                .any(|name| line.contains(name));
+            let mut numbers = line.split(|c: char| !c.is_ascii_alphanumeric());
+            let names_old_level = numbers.any(|word| ["10", "11", "12", "13"].contains(&word));
+            assert!(!(is_about_levels && names_old_level), "{path}: {line}");
+        }
+    }
+}
+
 #[test]
 fn no_source_file_is_longer_than_500_lines() {
     for folder in ["server", "proto", "web", "jepsen-like-tests", "deploy"] {

@@ -1,14 +1,9 @@
 //! Admission checks beyond a new document's validity: the fleet's nodes must be able to serve it, and it must not silently drop a
 //! protection.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use krakend_bundle::preview_digest;
-use krakend_domain::{
-    ClusterState, Digest, FleetName, GatewayKind, NodeCapability, NodeRecord, NodeState,
-    PROFILE_LEVEL,
-};
+use krakend_domain::{ClusterState, Digest, FleetName, NodeCapability, NodeRecord, NodeState};
 use krakend_gateway::{ConfigReport, may_have_wildcards};
 
 use super::{
@@ -102,49 +97,28 @@ async fn require_capabilities<C: AdmissionContext>(
     fleet: &FleetName,
     body: &Bytes,
 ) -> Result<(), PublishError<C::Error>> {
-    let local_error = |required: &BTreeSet<NodeCapability>| {
-        context.inspect(|state| missing_capability_error(state, fleet, required))
+    let lacks_any = |state: &ClusterState| {
+        running_nodes(state, fleet).any(|node| !state.missing_capabilities(node.id).is_empty())
     };
     // A fully upgraded fleet has every capability, so the document need not be parsed.
-    if local_error(&NodeCapability::ALL.into()).is_none() {
+    if !context.inspect(lacks_any) {
         return Ok(());
     }
     let body = body.clone();
-    let required = context.run(move || required_capabilities(&body)).await?;
-    if local_error(&required).is_none() {
-        return Ok(());
-    }
-    // Check the latest state before rejecting, because the local state may be stale.
+    let find = move || required_capabilities(&body, NodeCapability::ALL);
+    let required = context.run(find).await?;
     let state = context.latest_state().await?;
-    missing_capability_error(&state, fleet, &required).map_or(Ok(()), |error| Err(error.into()))
-}
-
-/// Why the fleet cannot serve a document that needs these capabilities, if it cannot.
-fn missing_capability_error(
-    state: &ClusterState,
-    fleet: &FleetName,
-    required: &BTreeSet<NodeCapability>,
-) -> Option<AdmissionError> {
-    required.iter().find_map(|&capability| {
-        let (feature, level) = (capability.description(), state.meta().feature_level);
-        // Below that level, nodes are not introduced to each other.
-        let needs_peers = capability == NodeCapability::SharedLimits
-            && running_nodes(state, fleet).any(|it| it.gateway == GatewayKind::Embedded);
-        if level < PROFILE_LEVEL && (needs_peers || !capability.is_embedded_only()) {
-            return Some(AdmissionError::FeatureLevel { feature, level });
-        }
-        let needs = |node: &&NodeRecord| {
-            !capability.is_embedded_only() || node.gateway == GatewayKind::Embedded
-        };
-        let lacking = running_nodes(state, fleet)
-            .filter(needs)
-            .filter(|it| !state.has_capability(it, capability));
+    for capability in required {
+        let lacking = running_nodes(&state, fleet)
+            .filter(|node| state.missing_capabilities(node.id).contains(&capability));
         let names: Vec<&str> = lacking.map(|node| node.name.as_str()).collect();
-        (!names.is_empty()).then(|| AdmissionError::MissingCapability {
-            feature,
-            nodes: list_names(names),
-        })
-    })
+        if !names.is_empty() {
+            let feature = capability.namespace;
+            let nodes = list_names(names);
+            return Err(AdmissionError::MissingCapability { feature, nodes }.into());
+        }
+    }
+    Ok(())
 }
 
 pub fn list_names(mut names: Vec<&str>) -> String {

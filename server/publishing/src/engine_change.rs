@@ -31,7 +31,7 @@ pub async fn admit_change_to_krakend<C: AdmissionContext>(
     let is_exempt =
         options.urgent.is_some() || context.submitter(&state, fleet).override_reason.is_some();
     let serving = state.serving_version(fleet);
-    if !has_embedded_nodes || is_exempt || serving == 0 || !state.has_change_level() {
+    if !has_embedded_nodes || is_exempt || serving == 0 {
         return Ok(());
     }
     let composer = FleetComposer::new(&state, fleet);

@@ -1,6 +1,6 @@
 //! The reasons why a document is not published.
 
-use krakend_domain::{CommandError, Digest, FleetName, PROFILE_LEVEL, UploadChunk};
+use krakend_domain::{CommandError, Digest, FleetName, UploadChunk};
 use krakend_gateway::ConfigReport;
 
 use super::history::DroppedChanges;
@@ -35,12 +35,6 @@ pub enum PublishError<E> {
 #[derive(Debug, thiserror::Error)]
 pub enum AdmissionError {
     #[error(
-        "the version uses {feature}, which needs feature level {PROFILE_LEVEL}; the group is at {level}: upgrade all managers, then run `feature-level raise`"
-    )]
-    FeatureLevel { feature: &'static str, level: u32 },
-    #[error("{0} needs feature level 14: upgrade all managers, then run `feature-level raise`")]
-    ChangeLevel(&'static str),
-    #[error(
         "the version uses {feature}, which krakend-node on {nodes} does not have: upgrade it there"
     )]
     MissingCapability {
@@ -52,7 +46,7 @@ pub enum AdmissionError {
     )]
     CommunityEdition {
         fleet: FleetName,
-        feature: &'static str,
+        feature: String,
         nodes: String,
     },
     #[error(
@@ -60,7 +54,7 @@ pub enum AdmissionError {
     )]
     IgnoredByKrakend {
         fleet: FleetName,
-        feature: &'static str,
+        feature: String,
         nodes: String,
     },
     #[error(

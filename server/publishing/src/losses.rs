@@ -77,9 +77,7 @@ pub fn must_declare<C: AdmissionContext>(
     submission: &Submission,
 ) -> bool {
     let Submission { fleet, request, .. } = submission;
-    // Below this level, a change cannot store its declarations.
-    state.has_change_level()
-        && request.options.urgent.is_none()
+    request.options.urgent.is_none()
         && context.submitter(state, fleet).override_reason.is_none()
         && !matches!(
             submission.decide(context, state),
@@ -128,9 +126,6 @@ pub async fn find_undeclared_member<C: AdmissionContext>(
     document: &Bytes,
 ) -> Result<Option<(ChangeId, UndeclaredLosses)>, PublishError<C::Error>> {
     let FleetComposer { state, fleet } = composer;
-    if !state.has_change_level() {
-        return Ok(None);
-    }
     let mut lost = consequences(
         context,
         composer.clone(),

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use krakend_document::{EndpointKey, backends, endpoint_key, namespace, namespaces_of};
-use krakend_domain::{ClusterState, FleetName};
+use krakend_domain::FleetName;
 use krakend_gateway::{CheckStrictness, ConfigReport, Finding, FindingSeverity};
 use serde_json::Value;
 
@@ -31,7 +31,7 @@ pub async fn refuse_new_outages<C: AdmissionContext>(
 ) -> Result<(), PublishError<C::Error>> {
     let failures = report.warnings().filter(|finding| finding.fails_requests);
     let failures = Vec::from_iter(failures.cloned());
-    if failures.is_empty() || !context.inspect(ClusterState::has_change_level) {
+    if failures.is_empty() {
         return Ok(());
     }
     let composer = FleetComposer::new(&context.latest_state().await?, fleet);

@@ -14,7 +14,7 @@ use crate::{
     diff::Consequence,
     document::{DocumentError, LARGE_DOCUMENT_BYTES},
     edit::admit_edit,
-    endpoints_base, legacy, losses,
+    endpoints_base, losses,
     revert::declare_revert,
     source::{self, FilledDraft},
     submission::{Submission, Submitted, new_version, submit},
@@ -278,8 +278,7 @@ async fn prepare_document<C: AdmissionContext>(
         if let Some(composer) = composer {
             let Draft { body, request, .. } = &input;
             digests.part = composer.platform_digest(body)?;
-            digests.legacy =
-                legacy::digest_of_part(&composer, body, &request.author).or(digests.legacy);
+            digests.legacy = digest_as_a_whole(&composer, body, &request.author).or(digests.legacy);
         }
         Ok(digests)
     };
@@ -421,4 +420,18 @@ async fn require_base<C: AdmissionContext>(
         revision: state.revision(&resource),
         resource,
     })
+}
+
+/// The digest under which a version from before 0.4.0 has this part of the platform.
+fn digest_as_a_whole(composer: &FleetComposer, own: &Bytes, author: &str) -> Option<Digest> {
+    let FleetComposer { state, fleet } = composer;
+    state
+        .versions_known_as_a_whole(fleet, author)
+        .into_iter()
+        .find_map(|number| {
+            let digest =
+                crate::document::digest_of(&composer.with_teams(own, number).ok()?.document)
+                    .ok()?;
+            (digest == state.version(fleet, number)?.digest).then_some(digest)
+        })
 }

@@ -4,15 +4,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use krakend_domain::{
-    Change, ChangeCommand, ChangeId, ChangeKind, ChangeRequest, ClusterState, Command, FleetName,
-    Owner, QueueStep, TeamCommand,
+    Change, ChangeCommand, ChangeId, ChangeKind, ChangeRequest, Owner, QueueStep,
 };
 
 use crate::{
-    AdmissionError, ComposeError, FleetComposer, Precondition, PublishContext, PublishError,
+    ComposeError, FleetComposer, Precondition, PublishContext, PublishError,
     admission::admit,
     composition::check_size,
-    legacy, losses, pending_endpoints,
+    losses, pending_endpoints,
     submission::{new_version, upload_if_large},
 };
 
@@ -35,48 +34,22 @@ pub async fn advance_queue<C: PublishContext>(
     step: QueueStep,
 ) -> Result<(), PublishError<C::Error>> {
     let FleetComposer { state, fleet } = composer;
-    let mut upload = None;
-    let command = match step {
-        QueueStep::Expire { rollout } => {
-            queue_command(state, fleet, ChangeCommand::Expire { rollout })?
-        }
-        QueueStep::Advance(id) => queue_command(state, fleet, ChangeCommand::Advance { id })?,
-        QueueStep::Compose(members) => {
-            let mut command = start_command(context, composer, members).await?;
-            if let ChangeCommand::Start { version, .. } = &mut command {
-                upload = upload_if_large(context, version).await?;
-            }
-            queue_command(state, fleet, command)?
-        }
-        QueueStep::Resume { version } => {
-            let reader = composer.clone();
-            let mut version = context
-                .run(move || legacy::resumed_version(&reader, version))
-                .await??;
-            upload = upload_if_large(context, &mut version).await?;
-            TeamCommand::Resume(version).in_fleet(fleet)
-        }
+    let mut command = match step {
+        QueueStep::Expire { rollout } => ChangeCommand::Expire { rollout },
+        QueueStep::Advance(id) => ChangeCommand::Advance { id },
+        QueueStep::Compose(members) => start_command(context, composer, members).await?,
     };
+    let mut upload = None;
+    if let ChangeCommand::Start { version, .. } = &mut command {
+        upload = upload_if_large(context, version).await?;
+    }
+    let command = command.in_fleet(fleet);
     let precondition = Precondition::same_composition(state, fleet);
     let proposed = context.propose(Some(precondition), command).await;
     if proposed.is_err() {
         context.discard_upload(upload);
     }
     proposed.map(drop)
-}
-
-/// The form in which the group's feature level takes a command about stored changes.
-pub fn queue_command(
-    state: &ClusterState,
-    fleet: &FleetName,
-    command: ChangeCommand,
-) -> Result<Command, AdmissionError> {
-    if state.has_change_level() {
-        return Ok(command.in_fleet(fleet));
-    }
-    let released =
-        legacy::queue_command(command).ok_or(AdmissionError::ChangeLevel("this action"))?;
-    Ok(released.in_fleet(fleet))
 }
 
 /// Composes and admits the members' version. If that cannot succeed, the command fails them.

@@ -27,7 +27,7 @@ pub async fn declare_revert<C: AdmissionContext>(
             earlier.request.digests.part == request.digests.part && state.is_barred(fleet, earlier)
         });
     // Under an enforced policy, nothing is declared that nobody has written.
-    let is_job = request.repetition == Repetition::IfChanged && state.has_change_level();
+    let is_job = request.repetition == Repetition::IfChanged;
     if !is_job || !has_served || is_barred || state.enforcement(fleet).is_some() {
         return Ok(());
     }

@@ -12,7 +12,7 @@ use crate::{
     AdmissionContext, AdmissionError, FleetComposer, Precondition, PublishContext, PublishError,
     certificates::warn_of_invalid_certificates,
     document::{digest_of, raw_document},
-    legacy, require_fleet,
+    require_fleet,
     submission::{Submission, Submitted, new_version, submit},
     team_draft::{endpoints_digest, violation_report},
     validate_document,
@@ -37,17 +37,16 @@ async fn prepare_undo<C: AdmissionContext>(
     let state = &composer.state;
     let owner = request.kind.owner().clone();
     let mut undone_change = None;
-    let target = match request.kind {
-        ChangeKind::Undo(_, named) if state.has_change_level() => {
-            match state.undo_target(fleet, &owner, named)? {
-                UndoTarget::Pending => None,
-                UndoTarget::Version { number, undone } => {
-                    undone_change = Some(state.change(fleet, undone)?.clone());
-                    Some(number)
-                }
-            }
+    let named = match request.kind {
+        ChangeKind::Undo(_, named) => named,
+        _ => None,
+    };
+    let target = match state.undo_target(fleet, &owner, named)? {
+        UndoTarget::Pending => None,
+        UndoTarget::Version { number, undone } => {
+            undone_change = Some(state.change(fleet, undone)?.clone());
+            Some(number)
         }
-        _ => Some(legacy::undo_target(state, fleet, &request.kind)?),
     };
     let mut content = ChangeContent::None;
     let mut warnings = ConfigReport::default();
@@ -212,7 +211,7 @@ async fn prepare_restore<C: AdmissionContext>(
     let mut precondition = None;
     if state.has_teams(fleet) {
         let composer = FleetComposer::new(&state, fleet);
-        let checks_grants = state.has_change_level() && is_bound_by_grants(context, &composer);
+        let checks_grants = is_bound_by_grants(context, &composer);
         let compare = move || -> Result<_, PublishError<C::Error>> {
             if checks_grants {
                 let restored = composer.split_version(number)?;

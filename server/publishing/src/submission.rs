@@ -2,16 +2,22 @@
 
 use bytes::Bytes;
 use krakend_domain::{
-    CHANGE_LEVEL, ChangeCommand, ChangeContent, ChangeReceipt, ChangeRequest, ClusterState,
-    Command, CommandError, CommandOutput, ComposedVersion, Decision, Digest, FleetName, Proposal,
+    ChangeCommand, ChangeContent, ChangeEffect, ChangeReceipt, ChangeRequest, ClusterState,
+    CommandError, CommandOutput, ComposedVersion, Decision, Digest, FleetName, Proposal,
     UploadChunk, VersionPublication,
 };
 use krakend_gateway::ConfigReport;
 use uuid::Uuid;
 
-use crate::{AdmissionContext, Precondition, PublishContext, PublishError, document, legacy};
+use crate::{AdmissionContext, Precondition, PublishContext, PublishError, document};
 
 const MAX_COMPOSITION_ATTEMPTS: u32 = 10;
+const UNCHANGED: ChangeReceipt = ChangeReceipt {
+    effect: ChangeEffect::Unchanged,
+    change: None,
+    version: None,
+    rollout: None,
+};
 
 pub struct Submission {
     pub fleet: FleetName,
@@ -88,9 +94,6 @@ impl Submission {
         context: &C,
         state: &ClusterState,
     ) -> Result<Decision, CommandError> {
-        if !state.has_change_level() {
-            return legacy::decide(state, self);
-        }
         let submitter = context.submitter(state, &self.fleet);
         Proposal::new(state, &self.fleet, &self.request, &submitter, &self.content)
             .at(state.time_at(context.now_ms()))
@@ -104,7 +107,7 @@ impl Submission {
         state: &ClusterState,
     ) -> Result<(), CommandError> {
         let decision = self.decide(context, state);
-        if !state.has_change_level() || matches!(decision, Err(_) | Ok(Decision::Unchanged(_))) {
+        if matches!(decision, Err(_) | Ok(Decision::Unchanged(_))) {
             return Ok(());
         }
         let submitter = context.submitter(state, &self.fleet);
@@ -165,27 +168,10 @@ async fn find_unchanged<C: AdmissionContext>(
     Ok(find(&Box::pin(context.latest_state()).await?))
 }
 
-async fn command<C: AdmissionContext>(
-    context: &C,
-    fleet: &FleetName,
-    request: ChangeRequest,
-    content: ChangeContent,
-) -> Result<Command, PublishError<C::Error>> {
-    let level = context.inspect(|state| state.meta().feature_level);
-    if level < CHANGE_LEVEL {
-        let released = legacy::command(fleet, request.clone(), content.clone(), level);
-        if released.is_ok() || !context.latest_state().await?.has_change_level() {
-            return Ok(released?);
-        }
-    }
-    let request = Box::new(request);
-    Ok(ChangeCommand::Submit { request, content }.in_fleet(fleet))
-}
-
 fn receipt_of(output: &CommandOutput) -> ChangeReceipt {
     match output {
         CommandOutput::Change(receipt) => *receipt,
-        released => legacy::receipt(released),
+        _ => UNCHANGED,
     }
 }
 
@@ -205,10 +191,9 @@ async fn propose<C: PublishContext>(context: &C, mut submission: Submission) -> 
         precondition,
         warnings,
     } = submission;
-    let written = match command(context, &fleet, request, content).await {
-        Ok(command) => context.propose(precondition, command).await,
-        Err(error) => Err(error),
-    };
+    let request = Box::new(request);
+    let command = ChangeCommand::Submit { request, content }.in_fleet(&fleet);
+    let written = context.propose(precondition, command).await;
     // Discard the upload after a success too, because a replayed request does not consume its chunks.
     context.discard_upload(upload);
     let (change, write) = match written {
@@ -217,8 +202,11 @@ async fn propose<C: PublishContext>(context: &C, mut submission: Submission) -> 
         Err(PublishError::Rejected(CommandError::StaleParent {
             current: Some((number, newest)),
         })) if Some(newest) == digest => {
-            let existing =
-                context.inspect(|state| legacy::unchanged(state, &fleet, number, newest));
+            let existing = ChangeReceipt {
+                version: Some((number, newest)),
+                rollout: context.inspect(|state| Some(state.rollout_of(&fleet, number)?.id)),
+                ..UNCHANGED
+            };
             (existing, None)
         }
         Err(PublishError::Rejected(rejection @ CommandError::StaleParent { .. })) => {

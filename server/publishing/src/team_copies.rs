@@ -23,7 +23,7 @@ impl FleetComposer {
     /// Returns an error for each endpoint of the platform's document that is such an edit.
     pub(crate) fn edits_of_teams(&self, own: &[u8]) -> Result<ConfigReport, ComposeError> {
         // Without a version that has teams' parts, the document is published as it is.
-        if !self.state.has_change_level() || self.serving().is_err() {
+        if self.serving().is_err() {
             return Ok(ConfigReport::default());
         }
         let composition = self.split(own)?;

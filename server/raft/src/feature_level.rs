@@ -1,10 +1,7 @@
 //! The feature levels that this binary supports.
 
-use krakend_domain::{FEATURE_LEVEL, RELEASED_LEVEL};
+use krakend_domain::{FEATURE_LEVEL, OLDEST_LEVEL, is_released_level};
 use krakend_storage::ManagerIdentity;
-
-/// From this level on, a data directory names its level in its identity. Earlier releases could not read that.
-const FIRST_RECORDED_LEVEL: u32 = 13;
 
 /// This binary does not support the group's feature level.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -14,7 +11,7 @@ pub enum FeatureLevelError {
     )]
     Newer { level: u32, supported: u32 },
     #[error(
-        "the group uses feature level {0}, which no release has: start the first release and raise it to {RELEASED_LEVEL} with `krakend-cluster-manager feature-level raise`, or restore a backup"
+        "the group uses feature level {0}, which no release has: start the first release and raise it with `krakend-cluster-manager feature-level raise`, or restore a backup"
     )]
     Unreleased(u32),
 }
@@ -26,7 +23,7 @@ pub enum FeatureLevelError {
 pub fn check_level(level: u32) -> Result<(), FeatureLevelError> {
     let supported = supported_level();
     match level {
-        2..RELEASED_LEVEL => Err(FeatureLevelError::Unreleased(level)),
+        _ if !is_released_level(level) => Err(FeatureLevelError::Unreleased(level)),
         _ if level > supported => Err(FeatureLevelError::Newer { level, supported }),
         _ => Ok(()),
     }
@@ -34,7 +31,7 @@ pub fn check_level(level: u32) -> Result<(), FeatureLevelError> {
 
 /// Records the level of a data directory's state in its identity, which a program checks before it opens any other file.
 pub(crate) fn record_level(identity: &mut ManagerIdentity, level: u32) {
-    if level >= FIRST_RECORDED_LEVEL {
+    if level >= OLDEST_LEVEL {
         identity.require_feature_level(level);
     }
 }

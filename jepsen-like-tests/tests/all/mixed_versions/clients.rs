@@ -1,4 +1,4 @@
-//! Tests the released command lines against a current manager.
+//! Tests the previous command line against a current manager.
 
 use std::process::Command;
 
@@ -6,12 +6,13 @@ use anyhow::{Result, ensure};
 use jepsen_like_tests::http::HttpRequest;
 use serde_json::json;
 
-use super::{RELEASED_LEVELS, release};
+use super::previous_release;
 use crate::common;
 use crate::group::ManagerGroup;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn released_command_lines_list_tokens_with_grants_and_verify_the_audit_trail() -> Result<()> {
+async fn the_previous_command_line_lists_tokens_with_grants_and_verifies_the_audit_trail()
+-> Result<()> {
     let group = ManagerGroup::start(1).await?;
     group.wait_for_newest_level().await?;
     for grant in ["check", "publish"] {
@@ -38,33 +39,26 @@ async fn released_command_lines_list_tokens_with_grants_and_verify_the_audit_tra
     group
         .wait_for_audit_record("action=download-backup")
         .await?;
-    for level in RELEASED_LEVELS {
-        let Some(bin_dir) = release(level) else {
-            common::report_skipped(
-                "released clients: KRAKEND_PREVIOUS_BIN names no earlier programs",
-            );
-            return Ok(());
-        };
-        for (line, expected) in [
-            ("token list", "publish"),
-            ("token list", "member"),
-            ("token list", "review"),
-            ("token list", "audit"),
-            ("audit list", "create-token"),
-            ("audit verify", ""),
-        ] {
-            let output = Command::new(bin_dir.join("krakend-cluster-manager"))
-                .args(line.split(' '))
-                .env_clear()
-                .env("KRAKEND_CM_SERVER", format!("http://{}", group.http(0)))
-                .env("KRAKEND_CM_TOKEN", &group.token)
-                .output()?;
-            let is_listed = String::from_utf8_lossy(&output.stdout).contains(expected);
-            ensure!(
-                output.status.success() && is_listed,
-                "`{line}` of level {level}: {output:?}"
-            );
-        }
+    let Some(bin_dir) = previous_release() else {
+        common::report_skipped("released clients: KRAKEND_PREVIOUS_BIN names no earlier programs");
+        return Ok(());
+    };
+    for (line, expected) in [
+        ("token list", "publish"),
+        ("token list", "member"),
+        ("token list", "review"),
+        ("token list", "audit"),
+        ("audit list", "create-token"),
+        ("audit verify", ""),
+    ] {
+        let output = Command::new(bin_dir.join("krakend-cluster-manager"))
+            .args(line.split(' '))
+            .env_clear()
+            .env("KRAKEND_CM_SERVER", format!("http://{}", group.http(0)))
+            .env("KRAKEND_CM_TOKEN", &group.token)
+            .output()?;
+        let is_listed = String::from_utf8_lossy(&output.stdout).contains(expected);
+        ensure!(output.status.success() && is_listed, "`{line}`: {output:?}");
     }
     Ok(())
 }

@@ -1,8 +1,8 @@
-//! Tests that current managers read the state and log that earlier releases stored.
+//! Tests that current managers read the state and log that the previous release stored.
 
 use std::fs;
-use std::os::unix::fs::{PermissionsExt as _, symlink};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::symlink;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -17,7 +17,7 @@ use jepsen_like_tests::{GatewayKind, ScenarioOptions, documents};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use super::{PREVIOUS_LEVEL, RELEASED_LEVELS, release};
+use super::previous_release;
 use crate::common;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -27,18 +27,6 @@ fn link_manager(bin_dir: &Path, links: &Path) -> Result<()> {
     let link = links.join("krakend-cluster-manager");
     let _ = fs::remove_file(&link);
     Ok(symlink(bin_dir.join("krakend-cluster-manager"), &link)?)
-}
-
-/// Makes nodes run the binary in `bin_dir`, without the scenario's variable that release 0.1 rejects.
-fn link_node(bin_dir: &Path, links: &Path) -> Result<()> {
-    let (script, binary) = (links.join("krakend-node"), bin_dir.join("krakend-node"));
-    let binary = binary.display();
-    let text = format!("#!/bin/sh\nunset KRAKEND_NODE_SHUTDOWN_DELAY_S\nexec '{binary}' \"$@\"\n");
-    fs::write(&script, text)?;
-    Ok(fs::set_permissions(
-        script,
-        fs::Permissions::from_mode(0o755),
-    )?)
 }
 
 async fn write(
@@ -182,50 +170,16 @@ async fn assert_has_every_record_kind(cluster: &ScenarioCluster, bin_dir: &Path)
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn old_and_new_managers_derive_the_same_state_from_a_releases_files() -> Result<()> {
-    for level in RELEASED_LEVELS {
-        let Some(released) = release(level) else {
-            common::report_skipped("what a release stored: KRAKEND_PREVIOUS_BIN does not name it");
-            continue;
-        };
-        println!("beside {}", released.display());
-        assert_same_state_as_release(released, level).await?;
-    }
-    Ok(())
-}
-
-async fn version_digests(cluster: &ScenarioCluster) -> Result<Vec<Value>> {
-    let list = cluster.api.get("/v1/fleets/default/versions").await?;
-    let versions = list["versions"].as_array().context("a list")?;
-    Ok(versions
-        .iter()
-        .map(|version| version["digest"].clone())
-        .collect())
-}
-
-/// Stops the whole group and starts it with `bin_dir`. One manager loses its sled state, and so has to replay the release's log.
-async fn upgrade_all_at_once(cluster: &mut ScenarioCluster, bin_dir: &Path) -> Result<()> {
-    let digests = version_digests(cluster).await?;
-    for manager in &mut cluster.managers {
-        manager.kill().await?;
-    }
-    link_manager(bin_dir, &cluster.options.bin_dir)?;
-    fs::remove_dir_all(cluster.managers[1].data_dir().join("state"))?;
-    for manager in &mut cluster.managers {
-        manager.start()?;
-    }
-    cluster.wait_for_leader(None, TIMEOUT).await?;
-    wait_for_equal_states(cluster, "all were upgraded at once").await?;
-    ensure!(digests.len() == 2 && version_digests(cluster).await? == digests);
-    assert_has_every_record_kind(cluster, bin_dir).await
-}
-
-async fn assert_same_state_as_release(released: PathBuf, level: u32) -> Result<()> {
+    let Some(released) = previous_release() else {
+        common::report_skipped("what a release stored: KRAKEND_PREVIOUS_BIN does not name it");
+        return Ok(());
+    };
     let current = sibling_bin_dir()?;
     let dir = tempfile::tempdir()?;
     let links = dir.path().join("programs");
     fs::create_dir(&links)?;
     link_manager(&released, &links)?;
-    link_node(&released, &links)?;
+    symlink(released.join("krakend-node"), links.join("krakend-node"))?;
     let options = ScenarioOptions {
         gateway: GatewayKind::Embedded,
         nodes: 2,
@@ -237,9 +191,6 @@ async fn assert_same_state_as_release(released: PathBuf, level: u32) -> Result<(
     form_group::run(&mut cluster).await?;
     populate_state(&mut cluster).await?;
     assert_has_every_record_kind(&cluster, &current).await?;
-    if level < PREVIOUS_LEVEL {
-        return upgrade_all_at_once(&mut cluster, &current).await;
-    }
     for (index, bin_dir, from_log, description) in [
         (0, &current, false, "one opened what the release stored"),
         (1, &current, true, "one read the log of the release"),

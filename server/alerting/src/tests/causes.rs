@@ -1,8 +1,8 @@
 //! Tests that one cause is one group, with the right name.
 
 use krakend_domain::{
-    AccessChange, AccessCommand, Command, EndpointSample, FEATURE_LEVEL, IncidentSeverity,
-    MINUTE_MS, NotificationFormat,
+    AccessChange, AccessCommand, Command, EndpointSample, IncidentSeverity, MINUTE_MS,
+    NotificationFormat,
 };
 
 use super::leader::*;
@@ -126,16 +126,18 @@ fn a_dead_key_server_pages_and_a_revoked_token_only_warns() {
 }
 
 #[test]
-fn an_incident_that_is_open_at_the_upgrade_ends_under_its_own_id() {
-    let mut leader = TestLeader::at_level(12);
+fn an_incident_that_an_old_release_opened_without_details_ends_under_its_own_id() {
+    let mut leader = TestLeader::new();
+    let alarm = crate::ActiveAlarm::new(AlarmKind::EndpointFailing, leader.now, "it fails")
+        .fleet(&fleet())
+        .subject(crate::EndpointName::new("GET", "/users").to_subject());
+    leader.change_incident(krakend_domain::IncidentCommand::Observe(
+        alarm.to_observation(),
+    ));
     leader.serve(3 * MINUTE_MS, &except([refused("/users")]));
     let id = leader.only_incident(AlarmKind::EndpointFailing).id;
     assert_eq!(leader.state.incident_details(id), None);
     let pages = leader.pages.len();
-    leader.apply(Command::RaiseFeatureLevel {
-        level: FEATURE_LEVEL,
-        by: "admin".into(),
-    });
     leader.fail_over();
     leader.serve(5 * MINUTE_MS, &except([refused("/users")]));
     leader.serve(3 * MINUTE_MS, &healthy());

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use krakend_domain::{
-    ALERTING_LEVEL, AlertingCommand, CauseKind, ClusterState, Command, FleetName, Incident,
-    IncidentCause, IncidentCommand, IncidentDetails, IncidentKey, IncidentObservation,
-    IncidentSeverity, IncidentStatus, IncidentSubject, MAX_OPEN_INCIDENTS, MINUTE_MS, Millis,
+    AlertingCommand, CauseKind, ClusterState, Command, FleetName, Incident, IncidentCause,
+    IncidentCommand, IncidentDetails, IncidentKey, IncidentObservation, IncidentSeverity,
+    IncidentStatus, IncidentSubject, MAX_OPEN_INCIDENTS, MINUTE_MS, Millis,
 };
 
 use crate::labels::labels_at_opening;
@@ -34,8 +34,6 @@ const MIN_EPISODES: usize = 3;
 const EPISODE_WINDOW_MS: u64 = 10 * MINUTE_MS;
 /// The endpoints and backends of one cause must leave room for other incidents.
 pub(crate) const MAX_GROUP_SIZE: usize = 400;
-/// Below [`ALERTING_LEVEL`] each incident is notified, so one cause opens only this many.
-const MAX_UNGROUPED_INCIDENTS: usize = 4;
 
 /// The leader's local debounce state. Create a new one for each term.
 #[derive(Debug)]
@@ -103,7 +101,7 @@ impl IncidentTracker {
                 && let Some(cause) = state.incident_cause(incident.id).or(alarm.causes.first())
             {
                 *group_sizes.entry(cause_key(alarm, cause)).or_default() +=
-                    usize::from(is_capped(state, alarm));
+                    usize::from(is_capped(alarm));
             }
             let differing_ms = difference(state, incident, alarm).map(|difference| {
                 let key = (incident.id, difference);
@@ -115,18 +113,13 @@ impl IncidentTracker {
         }
         let room = MAX_OPEN_INCIDENTS.saturating_sub(open_count);
         let due = self.due_alarms(unmatched.into_values().collect(), now);
-        let max_size = if state.meta().feature_level >= ALERTING_LEVEL {
-            MAX_GROUP_SIZE
-        } else {
-            MAX_UNGROUPED_INCIDENTS
-        };
         let admitted = due.into_iter().filter(|(alarm, _)| {
-            let Some(cause) = choose_cause(state, alarm).filter(|_| is_capped(state, alarm)) else {
+            let Some(cause) = choose_cause(state, alarm).filter(|_| is_capped(alarm)) else {
                 return true;
             };
             let size = group_sizes.entry(cause_key(alarm, &cause)).or_default();
             *size += 1;
-            *size <= max_size
+            *size <= MAX_GROUP_SIZE
         });
         commands.extend(
             admitted
@@ -281,12 +274,11 @@ impl IncidentTracker {
 }
 
 /// An objective's incident is never held back, because it may be the only one that reaches its team.
-fn is_capped(state: &ClusterState, alarm: &ActiveAlarm) -> bool {
-    state.meta().feature_level < ALERTING_LEVEL
-        || matches!(
-            alarm.observation.key.subject,
-            IncidentSubject::Endpoint { .. } | IncidentSubject::Backend { .. }
-        )
+fn is_capped(alarm: &ActiveAlarm) -> bool {
+    matches!(
+        alarm.observation.key.subject,
+        IncidentSubject::Endpoint { .. } | IncidentSubject::Backend { .. }
+    )
 }
 
 fn difference(
@@ -308,9 +300,6 @@ fn difference(
 fn open(state: &ClusterState, alarm: &ActiveAlarm, since_ms: Millis) -> Command {
     let mut observation = alarm.to_observation();
     observation.since_ms = observation.since_ms.min(since_ms);
-    if state.meta().feature_level < ALERTING_LEVEL {
-        return Command::Incident(Box::new(IncidentCommand::Observe(observation)));
-    }
     let cause = choose_cause(state, alarm).map(|cause| {
         let [name, summary] =
             [&cause.name, &cause.summary].map(|text| crate::truncate_for_storage(text));

@@ -71,7 +71,6 @@ pub struct ShowArgs {
 struct KeyDetails {
     #[serde(flatten)]
     key: api::ApiKey,
-    /// `None` below feature level 14.
     usage: Option<api::ApiKeyUsage>,
 }
 

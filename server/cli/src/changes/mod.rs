@@ -1,7 +1,6 @@
 //! `queue …`: the changes of a fleet, whoever owns them.
 
 pub mod follow;
-mod released;
 mod review;
 pub mod strict;
 pub mod undo;
@@ -127,7 +126,7 @@ impl ChangeId {
         fleet_path(fleet, &format!("/changes/{self}{suffix}"))
     }
 
-    /// A team's change also has a path that older managers know, with the JSON that scripts expect.
+    /// A team's change also has a path whose JSON the scripts of 0.4.0 expect.
     fn released_path(self, fleet: &str, suffix: &str) -> String {
         match self {
             Self::Platform(_) => self.path(fleet, suffix),
@@ -157,7 +156,6 @@ impl QueueArgs {
                 timeout,
                 strict,
             }) => {
-                strict.require_support(client, fleet).await?;
                 let deadline = WaitDeadline::from_now(*timeout);
                 let last =
                     follow::follow(client, fleet, *id, String::new(), deadline, output).await?;
@@ -238,30 +236,15 @@ impl QueueListArgs {
             ("limit", Some(limit.to_string())),
         ];
         let path = |collection| with_query(&fleet_path(fleet, collection), &query);
-        let changes = client.get::<api::ChangeList>(&path("/changes")).await;
+        let changes: api::ChangeList = client.get(&path("/changes")).await?;
         if output == OutputFormat::Table {
-            let changes = match changes {
-                Err(error) if is_unknown_route(&error) => {
-                    released::list(client, fleet, &path("/publications")).await?
-                }
-                changes => changes?,
-            };
             return Ok(format_list(&changes, fleet));
         }
         // Scripts take every id in `publications` for a team's.
         let mut printed: Value = client.get(&path("/publications")).await?;
-        match changes {
-            Ok(list) => printed["changes"] = json!(list.changes),
-            Err(error) if is_unknown_route(&error) => {}
-            Err(error) => return Err(error),
-        }
+        printed["changes"] = json!(changes.changes);
         output.render(&printed, |_| String::new())
     }
-}
-
-fn is_unknown_route(error: &anyhow::Error) -> bool {
-    let response = error.downcast_ref::<ApiResponseError>();
-    response.is_some_and(ApiResponseError::is_unknown_route)
 }
 
 pub async fn act(
@@ -274,26 +257,16 @@ pub async fn act(
     Ok(serde_json::from_slice(&client.request(request).await?)?)
 }
 
-/// Returns `None` below feature level 14, where the managers know nothing of owners.
 pub async fn fetch_owner(
     client: &ApiClient,
     fleet: &str,
     team: Option<&str>,
-) -> anyhow::Result<Option<api::Owner>> {
+) -> anyhow::Result<api::Owner> {
     let path = with_query(
         &fleet_path(fleet, "/owner"),
         &[("team", team.map(Into::into))],
     );
-    let error = match client.get(&path).await {
-        Ok(owner) => return Ok(Some(owner)),
-        Err(error) => error,
-    };
-    match error.downcast_ref::<ApiResponseError>() {
-        Some(response) if response.is_unknown_route() || response.kind() == "feature-level" => {
-            Ok(None)
-        }
-        _ => Err(error),
-    }
+    client.get(&path).await
 }
 
 fn format_list(list: &api::ChangeList, fleet: &str) -> String {

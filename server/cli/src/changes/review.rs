@@ -3,7 +3,7 @@
 use krakend_api::{self as api, PublicationStatus};
 use serde_json::{Value, json};
 
-use super::{ChangeId, follow::status_line, is_unknown_route, released};
+use super::{ChangeId, follow::status_line};
 use crate::{
     client::ApiClient,
     configuration::{change_heading, consequence_lines, format_counts},
@@ -18,10 +18,7 @@ pub async fn show(
     id: ChangeId,
     output: OutputFormat,
 ) -> anyhow::Result<()> {
-    let review: api::ChangeReview = match client.get(&id.path(fleet, "/review?context=5")).await {
-        Err(error) if is_unknown_route(&error) => released::review(client, fleet, id).await?,
-        review => review?,
-    };
+    let review: api::ChangeReview = client.get(&id.path(fleet, "/review?context=5")).await?;
     let mut printed = Value::Null;
     if output != OutputFormat::Table {
         printed = client.get(&id.released_path(fleet, "")).await?;

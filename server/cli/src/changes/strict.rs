@@ -1,9 +1,8 @@
 //! The strict wait, which succeeds only if a change's content serves and was judged.
 
-use anyhow::Context;
 use krakend_api::{self as api, PublicationStatus};
 
-use super::{ChangeId, fetch_owner, follow::follow};
+use super::{ChangeId, follow::follow};
 use crate::{
     client::ApiClient,
     output::{EXIT_SUPERSEDED, EXIT_UNJUDGED, ExitCodeError, OutputFormat},
@@ -22,15 +21,6 @@ pub struct StrictArgs {
 }
 
 impl StrictArgs {
-    /// Fails before anything is published if the managers could not tell afterwards.
-    pub async fn require_support(self, client: &ApiClient, fleet: &str) -> anyhow::Result<()> {
-        if self.strict {
-            let owner = fetch_owner(client, fleet, None).await?;
-            owner.context("--strict needs feature level 14: upgrade all managers, then run `feature-level raise`")?;
-        }
-        Ok(())
-    }
-
     /// `id` is `None` for content whose change is no longer retained.
     pub async fn verify(
         self,

@@ -5,7 +5,7 @@ use krakend_api as api;
 use krakend_log::print_stderr;
 use serde_json::{Value, json};
 
-use super::ChangeId;
+use super::{ChangeId, fetch_owner};
 use crate::{
     api_path::{fleet_path, with_query},
     client::{ApiClient, ApiRequest},
@@ -91,12 +91,7 @@ impl UndoRequest<'_> {
 
     /// Returns `None` if the undo would only end a pending change, or has nothing to return to.
     async fn preview(&self, client: &ApiClient) -> anyhow::Result<Option<UndoPreview>> {
-        let team = ("team", self.team.map(str::to_owned));
-        let path = with_query(
-            &fleet_path(self.fleet, "/owner"),
-            std::slice::from_ref(&team),
-        );
-        let owner: api::Owner = client.get(&path).await?;
+        let owner = fetch_owner(client, self.fleet, self.team).await?;
         let Some((serving, to)) = owner.serving_change.as_ref().zip(owner.roll_back_to) else {
             return Ok(None);
         };
@@ -109,7 +104,7 @@ impl UndoRequest<'_> {
             ("from", fleet.completed_version.map(|from| from.to_string())),
             ("to", Some(to.to_string())),
             ("platform", self.team.is_none().then(|| "true".to_owned())),
-            team,
+            ("team", self.team.map(str::to_owned)),
         ];
         let path = with_query(&fleet_path(self.fleet, "/diff"), &query);
         Ok(Some(UndoPreview {

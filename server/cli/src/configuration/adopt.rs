@@ -39,7 +39,7 @@ impl AdoptNodeConfigArgs {
     pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         let node = node_lookup::find(client, &self.node).await?;
         let fleet = node.fleet.as_str();
-        let mut parameters = self.start.prepare(client, fleet).await?;
+        let mut parameters = self.start.prepare(client, fleet).await;
         parameters.extend(self.yes.then(|| CONFIRM_REMOVALS.to_owned()));
         // A node without a version already serves its own file, so warnings do not block adopting it.
         let is_served = node.applied_version.is_none() && node.drift.is_none();

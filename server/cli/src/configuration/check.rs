@@ -4,17 +4,15 @@ use std::collections::BTreeMap;
 
 use anyhow::ensure;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use http::{Method, StatusCode};
+use http::Method;
 use krakend_api as api;
 use krakend_log::print_stderr;
 
 use super::draft::{CONFIRM_REMOVALS, Draft, DraftArgs};
 use crate::{
     api_path::{fleet_path, with_query},
-    changes::fetch_owner,
     client::{ApiClient, ApiRequest},
     output::OutputFormat,
-    response_error::has_status,
     rollout::is_interactive_caller,
     tables,
     teams::ensure_team_exists,
@@ -57,10 +55,7 @@ impl CheckArgs {
         ];
         let mut path = vec![with_query(&fleet_path(fleet, "/check"), &query)];
         path.extend(parameters);
-        // Managers that predict nothing refuse `attended` here.
-        let is_attended =
-            is_interactive_caller() && fetch_owner(client, fleet, team.as_deref()).await?.is_some();
-        path.extend(self.draft.start.query_parameters(is_attended));
+        path.extend(self.draft.start.query_parameters(is_interactive_caller()));
         if self.draft.yes {
             path.push(CONFIRM_REMOVALS.into());
         }
@@ -73,7 +68,7 @@ impl CheckArgs {
             ..ApiRequest::default()
         };
         let response = client.request(request).await?;
-        // The response is a bare list of findings from an older manager, and when machine-readable output is requested.
+        // The response is a bare list of findings when machine-readable output is requested.
         let checked = match serde_json::from_slice(&response) {
             Ok(findings) => api::Checked {
                 findings,
@@ -137,26 +132,15 @@ pub async fn check_files(
         read_only: true,
         ..ApiRequest::post(fleet_path(fleet, "/check-files"), &body)
     };
-    let skip = |reason: &str| {
+    if request.body.len() > MAX_FILE_CHECK_BYTES {
         if output == OutputFormat::Table {
             print_stderr!(
-                "warning: only the nodes check this bundle's scripts and keys, because {reason}"
+                "warning: only the nodes check this bundle's scripts and keys, because it is too large for one request"
             );
         }
-        Ok(())
-    };
-    if request.body.len() > MAX_FILE_CHECK_BYTES {
-        return skip("it is too large for one request");
+        return Ok(());
     }
-    let check: api::FileCheck = match client.request(request).await {
-        Ok(response) => serde_json::from_slice(&response)?,
-        Err(error) if has_status(&error, StatusCode::NOT_FOUND) => {
-            // A missing fleet has the same status.
-            crate::policy::lookup::fetch(client, fleet).await?;
-            return skip("the manager is older than 0.3.0");
-        }
-        Err(error) => return Err(error),
-    };
+    let check: api::FileCheck = serde_json::from_slice(&client.request(request).await?)?;
     ensure!(
         check.errors.is_empty(),
         "the bundle is refused:\n  {}",

@@ -41,10 +41,10 @@ pub fn parse_commit(text: &str) -> Result<String, &'static str> {
 }
 
 impl CommitArgs {
-    /// `file` is in the repository. `owner` is `None` if the managers record no commits.
+    /// `file` is in the repository.
     pub fn query_parameters(
         &self,
-        owner: Option<&api::Owner>,
+        owner: &api::Owner,
         file: &Path,
         output: OutputFormat,
     ) -> anyhow::Result<Vec<String>> {
@@ -55,10 +55,6 @@ impl CommitArgs {
             if output == OutputFormat::Table {
                 print_stderr!("warning: {text}");
             }
-        };
-        let Some(owner) = owner else {
-            warn("the managers record commits from feature level 14, so an older commit is not refused".into());
-            return Ok(Vec::new());
         };
         let mut parameters = vec![format!("commit={commit}")];
         if self.allow_older_commit {

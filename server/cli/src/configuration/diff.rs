@@ -62,10 +62,6 @@ impl DiffArgs {
             document,
         };
         let diff = request.send(client).await?;
-        anyhow::ensure!(
-            diff.to_fleet.is_some() || self.to_fleet.is_none(),
-            "the manager is too old to compare fleets: upgrade it to 0.4.0"
-        );
         output.print(&diff, |diff| {
             let warnings = diff.warnings.iter();
             let mut lines = Vec::from_iter(warnings.map(|warning| format!("warning: {warning}")));

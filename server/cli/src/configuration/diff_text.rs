@@ -81,11 +81,6 @@ pub fn consequence_lines(diff: &api::ConfigurationDiff) -> Vec<String> {
         let kind = consequence.kind.replace('-', " ");
         lines.push(format!("{kind}: {}", consequence.description));
     }
-    // An older manager sends no consequences.
-    if lines.is_empty() {
-        let lost = diff.lost_protections.iter();
-        lines.extend(lost.map(|protection| format!("lost protection: {protection}")));
-    }
     for change in &diff.changes {
         let callers = change.callers.as_ref();
         if let Some(callers) = callers.and_then(|callers| callers.describe(usize::MAX)) {
@@ -166,7 +161,7 @@ mod tests {
             files: Vec::new(),
             declarable: Vec::new(),
             consequences: Vec::new(),
-            lost_protections: vec!["a check".into()],
+            lost_protections: Vec::new(),
             changed_protections: Vec::new(),
             to_fleet: None,
             warnings: Vec::new(),
@@ -174,7 +169,7 @@ mod tests {
         };
         let text = format_diff_summary(&diff);
         let lines: Vec<_> = text.lines().collect();
-        assert_eq!(lines.len(), 1 + MAX_LISTED_CHANGES + 2);
+        assert_eq!(lines.len(), 1 + MAX_LISTED_CHANGES + 1);
         assert_eq!(
             lines[..3],
             [
@@ -184,6 +179,5 @@ mod tests {
             ]
         );
         assert_eq!(lines[21], "and 5 more: `config diff 3 4`");
-        assert_eq!(lines[22], "lost protection: a check");
     }
 }

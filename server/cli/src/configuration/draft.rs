@@ -62,8 +62,6 @@ pub struct Draft {
     pub source: ConfigWithFiles,
     /// The query parameters, except the message, a team's base, the rollout flags and the confirmation of removals.
     pub parameters: Vec<String>,
-    /// Set for `--if-changed` and `--commit`, from feature level 14.
-    pub owner: Option<api::Owner>,
 }
 
 impl DraftArgs {
@@ -105,17 +103,15 @@ impl DraftArgs {
             }
         }
         let source = self.reading.read(client, &self.file, fleet, output).await?;
-        let mut owner = None;
-        if if_changed || self.commit.commit.is_some() {
-            owner = fetch_owner(client, fleet, self.team.as_deref()).await?;
+        let mut parameters = Vec::new();
+        if self.commit.commit.is_some() {
+            let owner = fetch_owner(client, fleet, self.team.as_deref()).await?;
+            parameters = self.commit.query_parameters(&owner, &self.file, output)?;
         }
-        let mut parameters = self
-            .commit
-            .query_parameters(owner.as_ref(), &self.file, output)?;
         if self.retry {
             parameters.push("retry=true".into());
         }
-        if if_changed && (owner.is_some() || self.team.is_some()) {
+        if if_changed {
             parameters.push("if_changed=true".into());
         }
         if self.reading.allow_warnings {
@@ -124,11 +120,7 @@ impl DraftArgs {
         if let (Some(base), None) = (&self.base, &self.team) {
             parameters.push(format!("base={}", self.base_version(client, base).await?));
         }
-        Ok(Draft {
-            source,
-            parameters,
-            owner,
-        })
+        Ok(Draft { source, parameters })
     }
 
     async fn base_version(&self, client: &ApiClient, base: &str) -> anyhow::Result<u64> {

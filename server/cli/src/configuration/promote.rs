@@ -88,7 +88,7 @@ impl PromoteArgs {
                 .extend(expectations::read_from_directory(dir)?);
         }
         let deadline = self.after.deadline();
-        let mut parameters = self.start.prepare(client, &self.fleet).await?;
+        let mut parameters = self.start.prepare(client, &self.fleet).await;
         parameters.push(format!("message={}", percent_encode(&self.message)));
         parameters.extend(self.commit.iter().map(|commit| format!("commit={commit}")));
         if self.retry {
@@ -300,9 +300,6 @@ fn with_exit_code(error: anyhow::Error) -> anyhow::Error {
     match error.downcast_ref::<ApiResponseError>() {
         Some(response) if response.kind() == "other-source" => {
             ExitCodeError::with_code(EXIT_SUPERSEDED, response.problem.detail.clone())
-        }
-        Some(response) if response.is_unknown_route() => {
-            anyhow::anyhow!("the manager is too old for promotions: upgrade it to 0.4.0")
         }
         _ => error,
     }

@@ -12,7 +12,7 @@ use super::{
     expectations,
     export_base::{ExportBase, team_base},
     publish::{self, PostPublishArgs, PublishReport},
-    released_jobs, removed_endpoints,
+    removed_endpoints,
 };
 use crate::{
     api_path::percent_encode,
@@ -52,7 +52,6 @@ impl PublishArgs {
             .await?;
         let Self { strict, after, .. } = self;
         let fleet = &self.draft.fleet.clone();
-        strict.require_support(client, fleet).await?;
         if self.parent.is_none() {
             self.draft.imply_base(client).await?;
         }
@@ -90,29 +89,19 @@ impl PublishArgs {
             let fleet = &self.draft.fleet;
             let serving = default_version::number_or_serving(client, fleet, None).await?;
             if serving == published.number {
-                let owner = fetch_owner(client, fleet, None).await?;
-                id = owner.and_then(|owner| owner.serving_change);
+                id = fetch_owner(client, fleet, None).await?.serving_change;
             }
         }
         Ok(id.and_then(|id| id.parse().ok()))
     }
 
-    /// The version that makes publishing unnecessary, where the managers do not decide that.
-    async fn existing_version(
-        &self,
-        client: &ApiClient,
-        document: &[u8],
-        is_released_job: bool,
-    ) -> anyhow::Result<Option<EarlierVersion>> {
-        let fleet = self.draft.fleet.as_str();
-        let mut version = None;
-        if self.condition.if_empty {
-            version = condition::accepted_version(client, fleet).await?;
-        } else if is_released_job {
-            version =
-                released_jobs::repeated_version(client, fleet, document, &self.draft.start.expect)
-                    .await?;
+    /// The version that makes publishing unnecessary under `--if-empty`.
+    async fn existing_version(&self, client: &ApiClient) -> anyhow::Result<Option<EarlierVersion>> {
+        if !self.condition.if_empty {
+            return Ok(None);
         }
+        let fleet = self.draft.fleet.as_str();
+        let version = condition::accepted_version(client, fleet).await?;
         match version {
             Some(version) => Ok(Some(
                 EarlierVersion::of_version(client, fleet, version).await?,
@@ -122,12 +111,11 @@ impl PublishArgs {
     }
 
     async fn run_for_platform(
-        mut self,
+        self,
         client: &ApiClient,
         Draft {
             source,
             mut parameters,
-            owner,
         }: Draft,
         output: OutputFormat,
     ) -> anyhow::Result<Option<ChangeId>> {
@@ -136,29 +124,20 @@ impl PublishArgs {
             condition, after, ..
         } = self;
         let document = &source.document;
-        let is_released_job = condition.if_changed && owner.is_none();
         let mut parent = self.parent.clone();
         // Read the parent before checking the condition, so that only one of several racing jobs publishes. Pin it before
         // prompting too, so that a concurrent publication is not overwritten.
         if parent.is_none() && (condition.if_empty || output == OutputFormat::Table) {
             parent = Some(removed_endpoints::newest_digest(client, fleet).await?);
         }
-        if let Some(earlier) = self
-            .existing_version(client, document, is_released_job)
-            .await?
-        {
+        if let Some(earlier) = self.existing_version(client).await? {
             condition
                 .report(client, fleet, earlier, after, output)
                 .await?;
             return Ok(None);
         }
         source.check_files(client, fleet, output).await?;
-        if is_released_job {
-            let reverted = released_jobs::revert_expectations(client, fleet, document).await?;
-            self.draft.start.expect.extend(reverted);
-            parameters.push(released_jobs::OWN_VERSION.into());
-        }
-        parameters.extend(self.draft.start.prepare(client, fleet).await?);
+        parameters.extend(self.draft.start.prepare(client, fleet).await);
         let mut confirmed = self.draft.yes;
         // If the document is invalid, the publish request will report that.
         if self.previews(output)
@@ -179,10 +158,7 @@ impl PublishArgs {
         let published = match sent.await {
             Ok(published) => published,
             // Another run of the same job may have been faster.
-            Err(error) => match self
-                .existing_version(client, document, is_released_job)
-                .await
-            {
+            Err(error) => match self.existing_version(client).await {
                 Ok(Some(earlier)) => {
                     condition
                         .report(client, fleet, earlier, after, output)
@@ -199,12 +175,13 @@ impl PublishArgs {
             });
         }
         let change = self.change_of(client, &published).await?;
-        if let Some(owner) = owner.filter(|_| condition.if_changed && published.unchanged) {
+        if condition.if_changed && published.unchanged {
             if output == OutputFormat::Table {
                 for warning in crate::tables::findings(&published.warnings, &published.summary) {
                     print_stderr!("{warning}");
                 }
             }
+            let owner = fetch_owner(client, fleet, None).await?;
             let earlier = EarlierVersion::of_change(client, fleet, published, &owner).await?;
             condition
                 .report(client, fleet, earlier, after, output)
@@ -232,7 +209,6 @@ impl PublishArgs {
         Draft {
             source,
             mut parameters,
-            owner,
         }: Draft,
     ) -> anyhow::Result<Option<ChangeId>> {
         let TeamClient {
@@ -241,7 +217,7 @@ impl PublishArgs {
             output,
             ..
         } = team;
-        parameters.extend(self.draft.start.prepare(client, fleet).await?);
+        parameters.extend(self.draft.start.prepare(client, fleet).await);
         source.store(client, fleet).await?;
         let mut confirmed = self.draft.yes;
         let mut changes = Vec::new();
@@ -276,6 +252,10 @@ impl PublishArgs {
             && let Ok(base) = team_base(client, fleet, team.team).await
         {
             exported.remember(ExportBase::Endpoints(base));
+        }
+        let mut owner = None;
+        if self.condition.if_changed && receipt.unchanged {
+            owner = Some(fetch_owner(client, fleet, Some(team.team)).await?);
         }
         team.report(&receipt, &changes, owner.as_ref(), self.after)
             .await?;
@@ -364,30 +344,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_canary_is_not_sent_to_a_manager_that_would_ignore_it() {
-        let no_route = json!({
-            "type": "urn:krakend-cluster-manager:problem:not-found", "title": "", "status": 404,
-            "detail": "there is no such path: /v1/openapi.json lists them",
-        });
-        let (result, requests) = publish("--canary 1", &[("404 Not Found", no_route)]).await;
-        let error = result.expect_err("refused").to_string();
-        assert!(error.contains("too old for staged rollouts"), "{error}");
-        assert_eq!(requests, ["GET /v1/fleets/default/policy HTTP/1.1"]);
-    }
-
-    #[tokio::test]
     async fn removals_are_confirmed_by_yes_and_not_by_the_lack_of_a_prompt() {
         for (flags, confirms) in [("--canary 1 --yes", true), ("--canary 1", false)] {
-            let responses = [
-                ("200 OK", json!({ "fleet": "default" })),
-                ("403 Forbidden", json!({})),
-                ("201 Created", json!(published(2, Some(7)))),
-            ];
+            let responses = [("201 Created", json!(published(2, Some(7))))];
             let (result, requests) = publish(flags, &responses).await;
             result.expect("published");
-            assert!(requests[2].contains("&canary=1"), "{requests:?}");
+            assert!(requests[0].contains("&canary=1"), "{requests:?}");
             assert_eq!(
-                requests[2].contains(CONFIRM_REMOVALS),
+                requests[0].contains(CONFIRM_REMOVALS),
                 confirms,
                 "{requests:?}"
             );

@@ -7,12 +7,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use http::Method;
 use krakend_bundle::{BundleManifest, FileRef, MANIFEST_KEY, bundle_relative_path, needs_filling};
 use krakend_document::ConfigFormat;
 use krakend_log::print_stderr;
-use serde_json::Value;
 
 use super::{
     check,
@@ -26,7 +25,6 @@ use crate::{
     client::{ApiClient, ApiRequest},
     input::read_file,
     output::OutputFormat,
-    response_error::ApiResponseError,
     variables::FleetValues,
 };
 use contents::{read_specs, referenced_files};
@@ -224,7 +222,6 @@ impl ConfigSourceArgs {
                 BundleManifest::from_document(text.as_bytes()) == Ok(None),
                 "the configuration has `{MANIFEST_KEY}` already: publish the file alone and without flags for variables, or remove that member"
             );
-            require_bundle_support(client, fleet).await?;
         }
         // With JSON or YAML output, standard error is reserved for problem documents.
         for note in notes.iter().filter(|_| output == OutputFormat::Table) {
@@ -388,21 +385,4 @@ fn split_template_path(file: &Path) -> anyhow::Result<(PathBuf, String)> {
         .zip(file.file_name().and_then(|it| it.to_str()));
     let (dir, main) = parts.with_context(|| format!("{} has no usable name", file.display()))?;
     Ok((dir.into(), main.into()))
-}
-
-/// Fails if the manager runs the first release, which would pass references to its nodes unresolved.
-async fn require_bundle_support(client: &ApiClient, fleet: &str) -> anyhow::Result<()> {
-    let response = client
-        .get::<Value>(&format!("/v1/fleets/{}/policy", percent_encode(fleet)))
-        .await;
-    match response {
-        Err(error)
-            if error
-                .downcast_ref::<ApiResponseError>()
-                .is_some_and(|it| it.kind() == "not-found") =>
-        {
-            bail!("the manager is too old for bundles and variables: upgrade it")
-        }
-        response => response.map(drop),
-    }
 }

@@ -20,15 +20,12 @@ use krakend_bundle::{
 };
 
 use super::files::list_files;
-use crate::{api_path::fleet_path, node_lookup};
+use crate::api_path::fleet_path;
 use detection::{has_commented_actions, is_certainly_template, reads_variables};
 pub use detection::{is_single_template, may_be_template};
 pub use layout::recorded_layout;
 pub use request::TemplateRenderRequest;
 pub use scripts::{possible_paths, selectable_paths};
-
-/// The lowest feature level at which nodes can render templates themselves.
-const NODE_RENDERING_LEVEL: u32 = 12;
 
 /// The result of rendering a template, with the data for its manifest.
 pub struct RenderedTemplate {
@@ -156,8 +153,7 @@ impl TemplateRenderRequest<'_> {
         let renders_once = previewer.knows_all_computed()
             && (previewer.references_are_exact()
                 || previewer.computes_only_with(&self.fleet_values.0)
-                || (is_explicit && self.has_teams().await)
-                || !self.nodes_can_render().await);
+                || (is_explicit && self.has_teams().await));
         let once = renders_once.then(|| previewer.with_references());
         once.transpose()?
             .flatten()
@@ -169,32 +165,6 @@ impl TemplateRenderRequest<'_> {
         let path = fleet_path(self.fleet, "/teams?limit=1");
         let list = self.client.get::<api::TeamList>(&path).await;
         list.is_ok_and(|list| !list.teams.is_empty())
-    }
-
-    /// Whether the group and all running nodes of the fleet support templates. A failed request counts as yes, because publishing
-    /// then reports the cause.
-    async fn nodes_can_render(&self) -> bool {
-        let level = self
-            .client
-            .get::<api::FeatureLevel>("/v1/feature-level")
-            .await;
-        if level.is_ok_and(|it| it.level < NODE_RENDERING_LEVEL) {
-            return false;
-        }
-        let nodes = node_lookup::fetch_all_stale(self.client)
-            .await
-            .unwrap_or_default();
-        let is_running = |node: &&api::Node| {
-            matches!(
-                node.state,
-                api::NodeState::Active | api::NodeState::Unreachable
-            )
-        };
-        let mut running = nodes
-            .iter()
-            .filter(|it| it.fleet == self.fleet)
-            .filter(is_running);
-        running.all(|node| node.capabilities.iter().any(|it| it == "templates"))
     }
 
     /// Collects the template's own files, the includes of every branch, and all partials, since a computed name may select any of

@@ -5,10 +5,7 @@ use std::{collections::BTreeMap, path::PathBuf};
 use anyhow::{Context, ensure};
 use krakend_api as api;
 
-use super::{
-    format::format_policy,
-    lookup::{self, require_judge_support},
-};
+use super::{format::format_policy, lookup};
 use crate::{
     api_path::{fleet_path, percent_encode},
     client::ApiClient,
@@ -127,7 +124,6 @@ impl ExternalCheckCommand {
     pub async fn run(&self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         let fleet = self.fleet();
         let before = lookup::fetch(client, fleet).await?;
-        require_judge_support(&before)?;
         let path =
             |name: &str| fleet_path(fleet, &format!("/policy/checks/{}", percent_encode(name)));
         match self {

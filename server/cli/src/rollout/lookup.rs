@@ -1,13 +1,10 @@
 //! Fetches staged rollouts, and explains why a request about one failed.
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use krakend_api as api;
 
 use super::details;
-use crate::{
-    api_path::fleet_path, client::ApiClient, fleet_lookup::with_fleet_hint,
-    response_error::ApiResponseError,
-};
+use crate::{api_path::fleet_path, client::ApiClient, fleet_lookup::with_fleet_hint};
 
 /// Further back than this, a rollout must be named.
 const MAX_WAITING: u32 = 9;
@@ -54,22 +51,14 @@ pub async fn find(
         .await
 }
 
-/// Replaces the error with a clearer one if the manager is too old for staged rollouts, or the fleet does not exist.
+/// Replaces the error with a clearer one if the fleet does not exist.
 pub async fn explain_error<T>(
     client: &ApiClient,
     fleet: &str,
     result: anyhow::Result<T>,
 ) -> anyhow::Result<T> {
     match result {
-        Err(error) if is_unknown_route(&error) => bail!(
-            "this manager is too old for staged rollouts, so nothing was changed: upgrade every manager, then run `feature-level raise`"
-        ),
         Err(error) => Err(with_fleet_hint(client, error, fleet).await),
         result => result,
     }
-}
-
-fn is_unknown_route(error: &anyhow::Error) -> bool {
-    let api_error = error.downcast_ref::<ApiResponseError>();
-    api_error.is_some_and(ApiResponseError::is_unknown_route)
 }

@@ -2,7 +2,6 @@
 
 use std::io::IsTerminal;
 
-use anyhow::bail;
 use krakend_api as api;
 use krakend_log::print_stderr;
 
@@ -19,13 +18,9 @@ use crate::{
     policy::{
         self, HEADING, PolicyFlags, RolloutJudgeFlags,
         format::{self, format_estimate},
-        lookup::require_judge_support,
     },
     tables::format_freeze,
 };
-
-/// From this feature level on, every manager of the group supports staged rollouts.
-const STAGED_ROLLOUT_LEVEL: u32 = 11;
 
 /// Flags that override the fleet's policy for one rollout.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -93,25 +88,19 @@ impl StartRolloutArgs {
         self.now || self.overrides_policy() || self.has_judge_flags()
     }
 
-    /// Checks that the managers support the given flags, and warns a user at a terminal if the fleet is frozen. Returns the query
-    /// parameters.
-    pub async fn prepare(&self, client: &ApiClient, fleet: &str) -> anyhow::Result<Vec<String>> {
+    /// Warns a user at a terminal if the fleet is frozen. Returns the query parameters.
+    pub async fn prepare(&self, client: &ApiClient, fleet: &str) -> Vec<String> {
         let attended = is_interactive_caller();
-        let fleet_policy = match (self.has_flags(), attended) {
-            (true, _) => Some(require_staged_support(client, fleet).await?),
-            (false, true) => policy::lookup::fetch(client, fleet).await.ok(),
-            (false, false) => None,
-        };
-        if let Some(fleet_policy) = fleet_policy.as_ref().filter(|_| self.has_judge_flags()) {
-            require_judge_support(fleet_policy)?;
-        }
-        if let Some(freeze) = fleet_policy.and_then(|it| it.freeze).filter(|_| attended) {
+        if attended
+            && let Ok(fleet_policy) = policy::lookup::fetch(client, fleet).await
+            && let Some(freeze) = fleet_policy.freeze
+        {
             let frozen = format_freeze(&freeze);
             print_stderr!(
                 "fleet {fleet} is frozen {frozen}\nthat stops pipelines, not you at a terminal"
             );
         }
-        Ok(self.query_parameters(attended))
+        self.query_parameters(attended)
     }
 
     pub fn query_parameters(&self, attended: bool) -> Vec<String> {
@@ -141,26 +130,6 @@ fn is_interactive(has_terminal: bool, ci: Option<&std::ffi::OsStr>) -> bool {
     has_terminal && ci.is_none_or(|it| it.is_empty())
 }
 
-/// Fetches the fleet's policy, and fails if staged rollouts are unsupported. An older manager would ignore their parameters and
-/// send the version to all nodes at once.
-async fn require_staged_support(
-    client: &ApiClient,
-    fleet: &str,
-) -> anyhow::Result<api::FleetPolicy> {
-    let fleet_policy =
-        explain_error(client, fleet, policy::lookup::fetch(client, fleet).await).await?;
-    // Check the feature level too, because during an upgrade the next request may reach another manager. Errors are ignored,
-    // since a fleet-scoped token may not read the level.
-    let level = client.get::<api::FeatureLevel>("/v1/feature-level").await;
-    if let Some(level) = level.ok().filter(|it| it.level < STAGED_ROLLOUT_LEVEL) {
-        bail!(
-            "staged rollouts need feature level {STAGED_ROLLOUT_LEVEL}, and the group has {}, so nothing was changed: upgrade every manager, then run `feature-level raise`",
-            level.level
-        );
-    }
-    Ok(fleet_policy)
-}
-
 /// Starts a rollout that publishes no version: a switch to `gateway`, or a restart if that is `None`.
 pub async fn start_without_version(
     client: &ApiClient,
@@ -170,7 +139,7 @@ pub async fn start_without_version(
     wait: WaitArgs,
     output: OutputFormat,
 ) -> anyhow::Result<()> {
-    let query = start.prepare(client, fleet).await?.join("&");
+    let query = start.prepare(client, fleet).await.join("&");
     let body = serde_json::to_value(api::RolloutRequest { gateway })?;
     let request = ApiRequest::post(fleet_path(fleet, &format!("/rollouts?{query}")), &body);
     let started = explain_error(client, fleet, client.request(request).await).await?;

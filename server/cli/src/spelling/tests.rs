@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 
-use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, Subcommand, error::ErrorKind};
+use clap::{Arg, ArgMatches, Args, Command, Subcommand, error::ErrorKind};
 
 use super::{
     table::{OVERVIEWS, REJECTED_VERBS},
@@ -303,17 +303,22 @@ fn the_tables_name_existing_commands() {
 }
 
 #[test]
-fn every_released_command_line_still_parses() {
-    let parser = LineParser::new();
-    let lines = include_str!("released_lines.txt").lines();
-    let lines: Vec<_> = lines.filter(|line| !line.starts_with('#')).collect();
-    assert!(lines.len() > 150, "{} lines", lines.len());
-    for line in lines {
-        let matches = parser.parse(line);
-        let matches = matches.unwrap_or_else(|error| panic!("{line}: {error}"));
-        let name = matches.subcommand_name().expect("a command");
-        if OperatorCommand::has_subcommand(name) {
-            OperatorCommand::from_arg_matches(&matches).expect(line);
+fn every_command_and_flag_of_the_previous_release_is_still_accepted() {
+    let program = with_aliases(shown_program());
+    let lines = include_str!("released_flags.txt").lines();
+    for line in lines.filter(|line| !line.starts_with('#')) {
+        let mut command = &program;
+        for word in line.split(' ') {
+            match word.strip_prefix("--") {
+                Some(long) => assert!(has_flag(command, long), "{line}: {word}"),
+                None => command = command.find_subcommand(word).expect(line),
+            }
         }
     }
+}
+
+fn has_flag(command: &Command, long: &str) -> bool {
+    command.get_arguments().any(|flag| {
+        flag.get_long() == Some(long) || flag.get_all_aliases().unwrap_or_default().contains(&long)
+    })
 }

@@ -29,8 +29,8 @@ pub fn parse(text: &str) -> anyhow::Result<ScopedGrant> {
     })
 }
 
-/// Adds the grants and the team to a request that has a role and fleets. Released managers reject
-/// the field `grants`, so it is sent only if it is needed.
+/// Adds the grants and the team to a request that has a role and fleets. The field `grants` is sent
+/// only if `grant` and `team` cannot say it.
 pub fn add_to_request(
     body: &mut Value,
     mut grants: Vec<ScopedGrant>,

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{ACCESS_LEVEL, AccessEntry, ApiKeyUsage};
-use crate::{CATALOG_LEVEL, Digest, FleetName, Millis, UsageBatch, UsageSlot};
+use super::{AccessEntry, ApiKeyUsage};
+use crate::{Digest, FleetName, Millis, UsageBatch, UsageSlot};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct AccessCommand {
@@ -67,11 +67,4 @@ pub enum AccessChange {
     RecordDailyUsage(Vec<(UsageSlot, UsageBatch)>),
 }
 
-impl AccessChange {
-    pub(crate) fn needs_level(&self) -> u32 {
-        match self {
-            Self::SetRoles { .. } | Self::RecordDailyUsage(_) => CATALOG_LEVEL,
-            _ => ACCESS_LEVEL,
-        }
-    }
-}
+impl AccessChange {}

@@ -19,8 +19,6 @@ pub(crate) use list::PrunableKeys;
 pub use list::{AccessList, AccessListMeta, RecoveredEntries};
 pub(crate) use planner::AccessPlanner;
 
-/// The feature level from which fleets have access lists, and share their rate limits.
-pub const ACCESS_LEVEL: u32 = 12;
 /// The keys and revocations of one fleet. Beyond that, those that have ended are pruned early.
 pub const MAX_ACCESS_ENTRIES: usize = 500_000;
 /// The entries of one command, which keeps it far below the size limit of a log entry.

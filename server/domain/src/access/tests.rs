@@ -292,7 +292,10 @@ fn new_roles_reach_both_keys_of_a_rotation_and_no_revoked_one() {
 
 #[test]
 fn after_a_restore_a_node_takes_a_lost_role_away_again_but_gives_none() {
-    for (level, expected) in [(crate::CATALOG_LEVEL, "free"), (13, "gold,free")] {
+    for (level, expected) in [
+        (crate::ApplyRule::KeyUsage.level(), "free"),
+        (13, "gold,free"),
+    ] {
         let mut group = TestCluster::at_level(level);
         let mut key = key("shop", "a");
         key.roles.push("free".into());

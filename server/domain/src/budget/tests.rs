@@ -194,16 +194,12 @@ fn other_records_that_would_fill_a_disk_fill_the_state() {
 }
 
 #[test]
-fn below_level_13_a_small_disk_changes_no_limit_and_the_first_budget_waits_for_the_migration() {
+fn the_first_budget_waits_for_the_migration() {
     let mut group = TestCluster::at_level(12);
     record_hours(&mut group, 60);
     let observed = observation(vec![voter("a", 4_096, 20)]);
-    reconcile(&mut group, &observed);
-    assert_eq!(group.state.budget(), None);
-    assert_eq!(limit_mib(&group), 768);
-
     group.apply(Command::RaiseFeatureLevel {
-        level: BUDGET_LEVEL,
+        level: crate::OLDEST_LEVEL,
         by: "admin".into(),
     });
     assert!(!reconcile(&mut group, &observed));

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::{CatalogCommand, CatalogProgress, EndpointRecord, FleetTraffic};
 use crate::{
-    CATALOG_LEVEL, ClusterState, CountedEndpoint, Digest, EndpointRoute, FleetName, HOUR_MS,
-    Millis, NewEpochReason, VersionRecord,
+    ClusterState, CountedEndpoint, Digest, EndpointRoute, FleetName, HOUR_MS, Millis,
+    NewEpochReason, VersionRecord,
 };
 
 /// The endpoints of one command, which keeps applying it short.
@@ -65,9 +65,6 @@ impl ClusterState {
 
     /// The oldest version on the way to the serving one that the catalogue lacks and can read.
     pub fn next_version_to_index(&self, fleet: &FleetName) -> Option<&Arc<VersionRecord>> {
-        if self.meta.feature_level < CATALOG_LEVEL {
-            return None;
-        }
         let indexed = self.catalog_progress(fleet).version;
         let mut next = None;
         let mut number = self.serving_version(fleet);

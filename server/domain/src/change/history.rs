@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use super::{
-    AuthorInput, CHANGE_LEVEL, Change, ChangeEffect, ChangeId, ChangeKind, ChangeReceipt,
-    ChangeStatus, Owner,
+    AuthorInput, Change, ChangeEffect, ChangeId, ChangeKind, ChangeReceipt, ChangeStatus, Owner,
 };
 use crate::{ClusterState, CommandError, FleetName, Rollout, VersionRecord, VersionStatus};
 
@@ -18,11 +17,6 @@ pub enum UndoTarget {
 }
 
 impl ClusterState {
-    /// Below [`CHANGE_LEVEL`] only teams' changes are recorded, under the released rules.
-    pub fn has_change_level(&self) -> bool {
-        self.meta.feature_level >= CHANGE_LEVEL
-    }
-
     pub fn ensure_owner(&self, fleet: &FleetName, owner: &Owner) -> Result<(), CommandError> {
         match owner {
             Owner::Platform => self.ensure_fleet(fleet),
@@ -194,9 +188,6 @@ impl ClusterState {
 
     /// The version that has the part from before the owner's serving change.
     pub fn previous_part(&self, fleet: &FleetName, owner: &Owner) -> Option<u64> {
-        if !self.has_change_level() {
-            return self.team_rollback_target(fleet, owner.team()?);
-        }
         let serving = self.serving_change(fleet, owner)?;
         match self.undo_target(fleet, owner, Some(serving.id)) {
             Ok(UndoTarget::Version { number, .. }) => Some(number),
@@ -228,9 +219,7 @@ impl ClusterState {
     pub fn listed_status(&self, version: &VersionRecord) -> VersionStatus {
         let VersionRecord { fleet, number, .. } = version;
         let stored = self.version_status(fleet, *number);
-        if !self.has_change_level()
-            || matches!(stored, VersionStatus::Staged | VersionStatus::Refused)
-        {
+        if matches!(stored, VersionStatus::Staged | VersionStatus::Refused) {
             return stored;
         }
         let parts = version

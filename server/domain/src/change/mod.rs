@@ -28,9 +28,6 @@ pub use request::{
 };
 pub use rules::Rules;
 
-/// The feature level from which every owner's changes have one life cycle.
-pub const CHANGE_LEVEL: u32 = 14;
-
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
     pub id: ChangeId,

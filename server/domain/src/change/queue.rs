@@ -44,10 +44,6 @@ pub enum QueueStep {
     Expire {
         rollout: u64,
     },
-    /// Only below [`super::CHANGE_LEVEL`]: compose this version again, with the teams' rollbacks since.
-    Resume {
-        version: u64,
-    },
 }
 
 /// The reason why a change cannot start.
@@ -80,9 +76,6 @@ impl QueueBlocker {
 
 impl ClusterState {
     pub fn next_queue_step(&self, fleet: &FleetName, now: Millis) -> Option<QueueStep> {
-        if !self.has_change_level() {
-            return self.next_legacy_step(fleet, now);
-        }
         if let Some(rollout) = self.stalled_batch(fleet, now) {
             return Some(QueueStep::Expire {
                 rollout: rollout.id,
@@ -143,8 +136,7 @@ impl ClusterState {
         }
         match Proposal::of_stored(self, fleet, change).decide() {
             Ok(Decision::Wait(blocker)) => Some(blocker),
-            _ if self.has_change_level() => None,
-            _ => self.queue_blocker(fleet),
+            _ => None,
         }
     }
 

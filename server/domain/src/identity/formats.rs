@@ -8,7 +8,7 @@ use super::{
     BrowserClient, Identity, SignInProvider, SignInRule, TokenDetails, TokenGrant, TokenOrigin,
 };
 use crate::table::{FirstFormat, Format};
-use crate::{FleetName, GrantKind, GrantSet, Millis, RIGHTS_LEVEL, TeamMemberships, TokenRole};
+use crate::{ApplyRule, FleetName, GrantKind, GrantSet, Millis, TeamMemberships, TokenRole};
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct TokenDetailsV1 {
@@ -25,7 +25,7 @@ impl FirstFormat for TokenDetailsV1 {}
 
 impl Format for TokenDetails {
     const VERSION: u8 = 2;
-    const LEVEL: u32 = RIGHTS_LEVEL;
+    const LEVEL: u32 = ApplyRule::Grants.level();
     type Previous = TokenDetailsV1;
 
     fn migrate(old: TokenDetailsV1) -> Self {
@@ -72,7 +72,7 @@ impl FirstFormat for SignInProviderV1 {}
 
 impl Format for SignInProvider {
     const VERSION: u8 = 2;
-    const LEVEL: u32 = RIGHTS_LEVEL;
+    const LEVEL: u32 = ApplyRule::Grants.level();
     type Previous = SignInProviderV1;
 
     fn migrate(old: SignInProviderV1) -> Self {
@@ -117,7 +117,7 @@ impl FirstFormat for SignInRuleV1 {}
 
 impl Format for SignInRule {
     const VERSION: u8 = 2;
-    const LEVEL: u32 = RIGHTS_LEVEL;
+    const LEVEL: u32 = ApplyRule::Grants.level();
     type Previous = SignInRuleV1;
 
     fn migrate(old: SignInRuleV1) -> Self {

@@ -22,9 +22,6 @@ pub use query::{CallerSummary, KeyActivity, PeriodUsage};
 pub(crate) use store::UsageStore;
 pub use store::{UsageBlockKey, UsageKind};
 
-/// The feature level from which the usage by day and the catalogue of endpoints are stored, and a
-/// key's roles can change.
-pub const CATALOG_LEVEL: u32 = 14;
 pub const USAGE_SHARDS: u8 = 32;
 
 /// The number of a UTC day since 1970.

@@ -4,7 +4,8 @@
 use super::{SourceRecord, UnprovenSource};
 use crate::{
     CauseKind, ClusterState, ENDPOINTS_GONE_KIND, FleetName, Incident, IncidentStatus,
-    IncidentSubject, Millis, NodeState, Owner, RolloutChange, RolloutPhase, SAFE_DEFAULTS_LEVEL, VersionRecord,
+    IncidentSubject, Millis, NodeState, Owner, RolloutChange, RolloutPhase, SAFE_DEFAULTS_LEVEL,
+    VersionRecord,
 };
 
 pub(crate) struct ServiceObstacle {

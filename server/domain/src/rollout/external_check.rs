@@ -7,8 +7,6 @@ use serde::{Deserialize, Serialize};
 use super::{JudgeSettings, Rollout, RolloutReason, stored_check::StoredCheck};
 use crate::{ClusterState, Millis};
 
-pub const CHECK_HEADERS_LEVEL: u32 = 13;
-pub const CHECK_WARNINGS_LEVEL: u32 = 14;
 /// Maximum number of external checks per fleet.
 pub const MAX_EXTERNAL_CHECKS: usize = 20;
 /// The number of times that an external check must fail or be unreachable before it affects the rollout, so that a single failed or
@@ -31,9 +29,9 @@ pub struct ExternalCheck {
     pub authorization: Option<CheckCredential>,
     /// The CA certificates to trust instead of the system's.
     pub ca_pem: Option<String>,
-    /// Further request headers, by their names in lower case. They need [`CHECK_HEADERS_LEVEL`].
+    /// Further request headers, by their names in lower case. They need level 13.
     pub headers: BTreeMap<String, CheckCredential>,
-    /// Whether a response of Prometheus with warnings gives no result. Needs [`CHECK_WARNINGS_LEVEL`].
+    /// Whether a response of Prometheus with warnings gives no result. Needs level 14.
     pub rejects_warnings: bool,
 }
 

@@ -1,7 +1,7 @@
 //! Holds a rollout while a critical incident blames its version. The alarm rules see what the judge does not compare, such as a
 //! team's objective.
 
-use super::{EVIDENCE_LEVEL, Rollout, RolloutChange, RolloutReason, RolloutStep};
+use super::{Rollout, RolloutChange, RolloutReason, RolloutStep};
 use crate::{ClusterState, IncidentSeverity, IncidentSubject};
 
 /// Replaces a step that would advance the rollout. The judge goes on meanwhile, and may still roll it back.
@@ -25,10 +25,7 @@ pub(super) fn hold(
 
 fn blaming_incident(rollout: &Rollout, state: &ClusterState) -> Option<RolloutReason> {
     let has_switched = rollout.members().any(|member| member.ordered.is_some());
-    if rollout.change != RolloutChange::Version
-        || rollout.options.urgent.is_some()
-        || !has_switched
-        || state.meta().feature_level < EVIDENCE_LEVEL
+    if rollout.change != RolloutChange::Version || rollout.options.urgent.is_some() || !has_switched
     {
         return None;
     }

@@ -7,8 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use super::policy::{MAX_DURATION_S, PolicyError, invalid_value};
 
-/// The feature level that introduced these options, external checks, and canaries chosen by name or label.
-pub const JUDGE_LEVEL: u32 = 12;
 /// Maximum number of excluded endpoints, and of expected findings.
 const MAX_PATTERNS: usize = 1_000;
 const MAX_PATH_BYTES: usize = 1_000;
@@ -248,16 +246,6 @@ impl FindingKind {
             Self::MissingRequests => "missing-requests",
             Self::LostProtection => "lost-protection",
             Self::LostInput => "lost-input",
-        }
-    }
-
-    /// The feature level required to store a declaration of this kind.
-    pub fn needs_level(self) -> u32 {
-        match self {
-            Self::Content | Self::MissingRequests | Self::LostProtection | Self::LostInput => {
-                super::EVIDENCE_LEVEL
-            }
-            _ => JUDGE_LEVEL,
         }
     }
 

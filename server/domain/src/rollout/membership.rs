@@ -10,10 +10,6 @@ use super::batches::{ZONE, policy, sorted_members};
 use super::{BatchMember, Rollout, RolloutBatch, RolloutChange, RolloutPhase};
 use crate::{ClusterState, NodeId, NodeState};
 
-/// The feature level from which a rollout admits new nodes, replaces members that leave, and does not complete while it has no
-/// members.
-pub const MEMBERSHIP_LEVEL: u32 = 12;
-
 impl BatchMember {
     /// Whether another node may take this member's slot: the member left before its batch passed, and is assigned the pre-rollout
     /// version.
@@ -33,7 +29,7 @@ impl Rollout {
     /// Whether the batches adapt as nodes join and leave. Only version rollouts do, because a joining node needs no restart and
     /// gets the fleet's gateway kind anyway.
     pub fn tracks_membership(&self, state: &ClusterState) -> bool {
-        self.change == RolloutChange::Version && state.meta().feature_level >= MEMBERSHIP_LEVEL
+        self.change == RolloutChange::Version && state.has_rule(crate::ApplyRule::RolloutMembership)
     }
 
     /// Whether the member joined after the rollout's preparation, and so must still prepare before it switches.

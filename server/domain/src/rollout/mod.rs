@@ -39,8 +39,8 @@ pub use batches::{RolloutPlan, plan_batches};
 pub use enforcement::{PolicyEnforcement, PolicyViolation, ReviewStatus, RolloutReview};
 pub use evidence::{ReportedSample, RolloutWindowStatistics};
 pub use external_check::{
-    CHECK_HEADERS_LEVEL, CHECK_WARNINGS_LEVEL, CheckCredential, CheckKind, CheckOutcome,
-    CheckResult, ExternalCheck, FleetJudgeConfig, MAX_EXTERNAL_CHECKS,
+    CheckCredential, CheckKind, CheckOutcome, CheckResult, ExternalCheck, FleetJudgeConfig,
+    MAX_EXTERNAL_CHECKS,
 };
 pub use history::TrafficHistory;
 pub use impact::{BackendReplacement, ChangeImpact, EndpointImpact, backend_key};
@@ -49,9 +49,8 @@ pub use judge::{
     RolloutJudgement, TrafficComparison,
 };
 pub use judge_options::{
-    EndpointPattern, ExpectedFinding, FindingKind, JUDGE_LEVEL, JudgeOptions, JudgeSettings,
+    EndpointPattern, ExpectedFinding, FindingKind, JudgeOptions, JudgeSettings,
 };
-pub use membership::MEMBERSHIP_LEVEL;
 pub(crate) use planner::STATISTICS_TIMEOUT_MS;
 pub use planner::{Observations, next_step};
 pub use policy::{
@@ -61,10 +60,6 @@ pub use policy::{
 pub use reason::{FindingSubject, NodeRef, RequestRatio, RolloutReason};
 pub use step::RolloutStep;
 
-/// The feature level that introduced staged rollouts and labels.
-pub const ROLLOUT_LEVEL: u32 = 11;
-/// The feature level from which a rollout can store findings that no status code shows.
-pub const EVIDENCE_LEVEL: u32 = 14;
 /// How long the fleet is still monitored for regressions after a rollout has completed.
 pub const WATCH_MS: u64 = 3_600_000;
 
@@ -248,7 +243,7 @@ impl Record for Rollout {
     }
 }
 
-/// The judge's options and results for one rollout, stored from [`JUDGE_LEVEL`] on.
+/// The judge's options and results for one rollout, stored from level 12 on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RolloutJudgeRecord {
     /// The options as the publisher gave them, so that a retry can merge them with the fleet's then current settings.

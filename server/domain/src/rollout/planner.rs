@@ -6,8 +6,8 @@ use super::batches::policy;
 use super::external_check::{CheckStatus, check_status};
 use super::incident_hold::hold;
 use super::{
-    BatchMember, CheckOutcome, CheckResult, JUDGE_LEVEL, JudgeNote, JudgeVerdict, LowTrafficAction,
-    Rollout, RolloutJudgement, RolloutPhase, RolloutReason, RolloutStep, TrafficComparison,
+    BatchMember, CheckOutcome, CheckResult, JudgeNote, JudgeVerdict, LowTrafficAction, Rollout,
+    RolloutJudgement, RolloutPhase, RolloutReason, RolloutStep, TrafficComparison,
 };
 use crate::{ClusterState, Millis, NodeId, NodeRecord, NodeState};
 
@@ -85,8 +85,7 @@ struct StepPlanner<'a> {
 
 impl<'a> StepPlanner<'a> {
     fn with_details(&self, step: RolloutStep) -> RolloutStep {
-        let can_store = self.state.meta().feature_level >= JUDGE_LEVEL && step.has_comparison();
-        let Some(judgement) = self.observed.judgement.filter(|_| can_store) else {
+        let Some(judgement) = self.observed.judgement.filter(|_| step.has_comparison()) else {
             return step;
         };
         let mut details = judgement.details.clone();
@@ -434,8 +433,7 @@ impl<'a> StepPlanner<'a> {
     /// whose healthy traffic would dilute the new failures, and whose old failures would block approval indefinitely.
     fn awaiting_operator(&self, judgement: &RolloutJudgement) -> Option<RolloutStep> {
         let comparison = &judgement.comparison;
-        let is_guarded = self.rollout.phase == RolloutPhase::AwaitingApproval
-            && self.state.meta().feature_level >= JUDGE_LEVEL;
+        let is_guarded = self.rollout.phase == RolloutPhase::AwaitingApproval;
         let is_suspected = judgement.details.suspicion().is_some();
         let is_long = comparison.until_ms - comparison.since_ms >= MIN_RESTARTED_WAIT_MS;
         if is_guarded && is_suspected && is_long {

@@ -107,14 +107,6 @@ impl RolloutPolicy {
         }
     }
 
-    /// The feature level required to store this policy.
-    pub fn needs_level(&self) -> u32 {
-        match self.canary {
-            Some(CanarySelector::Named(_) | CanarySelector::Labelled { .. }) => super::JUDGE_LEVEL,
-            _ => super::ROLLOUT_LEVEL,
-        }
-    }
-
     /// Rejects settings with which no rollout could work.
     pub fn validate(&self) -> Result<(), PolicyError> {
         let problem = if self.verify_s.is_some_and(|it| it > MAX_DURATION_S) {

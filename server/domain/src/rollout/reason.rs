@@ -274,25 +274,6 @@ impl RolloutReason {
         self.finding_kind().is_some() || matches!(self, Self::CheckFailed { .. })
     }
 
-    /// The feature level required to store this reason.
-    pub(crate) fn needs_level(&self) -> u32 {
-        match self {
-            Self::SlowPercentile { .. }
-            | Self::Redirects { .. }
-            | Self::RemovedInUse { .. }
-            | Self::Overload { .. }
-            | Self::Incomplete { .. }
-            | Self::Abandoned { .. }
-            | Self::CheckFailed { .. }
-            | Self::CheckUnreachable { .. } => super::JUDGE_LEVEL,
-            Self::DeadHost { .. }
-            | Self::Content { .. }
-            | Self::MissingRequests { .. }
-            | Self::Incident { .. } => super::EVIDENCE_LEVEL,
-            _ => super::ROLLOUT_LEVEL,
-        }
-    }
-
     fn check_name(&self) -> Option<&str> {
         match self {
             Self::CheckFailed { name, .. } | Self::CheckUnreachable { name, .. } => Some(name),
@@ -307,7 +288,7 @@ impl RolloutReason {
     }
 
     /// Whether a failure for this reason blocks the same configuration from being published again. Used only below feature level
-    /// [`super::JUDGE_LEVEL`], where an abort or an unreachable node blocks it too.
+    /// level 12, where an abort or an unreachable node blocks it too.
     pub(crate) fn bars_content(&self) -> bool {
         !matches!(
             self,

@@ -2,10 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{
-    ComparisonDetails, EVIDENCE_LEVEL, JUDGE_LEVEL, MEMBERSHIP_LEVEL, ROLLOUT_LEVEL, RolloutReason,
-    TrafficComparison,
-};
+use super::{ComparisonDetails, RolloutReason, TrafficComparison};
 use crate::NodeId;
 
 /// A state transition of a rollout. Append new variants at the end: their index is the wire format.
@@ -40,16 +37,6 @@ impl RolloutStep {
         match self {
             Self::WithDetails(step, _) => step.without_details(),
             step => step,
-        }
-    }
-
-    pub(crate) fn needs_level(&self) -> u32 {
-        match self {
-            Self::Join(_) => MEMBERSHIP_LEVEL,
-            Self::WithDetails(..) => JUDGE_LEVEL,
-            Self::Hold(_) => EVIDENCE_LEVEL,
-            Self::Fail(reason, _) | Self::Observe(Some(reason), _) => reason.needs_level(),
-            _ => ROLLOUT_LEVEL,
         }
     }
 

@@ -76,8 +76,6 @@ impl From<StoredCheck> for ExternalCheck {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{CHECK_HEADERS_LEVEL, CHECK_WARNINGS_LEVEL, Command, FleetName, JUDGE_LEVEL};
-
     fn webhook(headers: &[(&str, &str)]) -> ExternalCheck {
         let headers = headers
             .iter()
@@ -92,39 +90,26 @@ mod tests {
         }
     }
 
-    fn needed_level(check: ExternalCheck) -> u32 {
-        let command = Command::SetExternalCheck {
-            fleet: FleetName::default_fleet(),
-            name: "smoke".into(),
-            check: Some(Box::new(check)),
-            by: "admin".into(),
-        };
-        command.needs_level()
-    }
-
     #[test]
     fn a_check_without_headers_is_stored_as_released() {
         let bytes = postcard::to_vec(&webhook(&[])).unwrap();
         assert_eq!(bytes, [1, b'u', 1, 0, 1, 1, b'c']);
-        assert_eq!(needed_level(webhook(&[])), JUDGE_LEVEL);
     }
 
     #[test]
-    fn headers_are_stored_and_need_their_level() {
+    fn headers_are_stored() {
         let check = webhook(&[("x-scope-orgid", "shop")]);
         let bytes = postcard::to_vec(&check).unwrap();
-        assert_eq!(postcard::from_bytes(&bytes), Ok(check.clone()));
-        assert_eq!(needed_level(check), CHECK_HEADERS_LEVEL);
+        assert_eq!(postcard::from_bytes(&bytes), Ok(check));
     }
 
     #[test]
-    fn rejecting_warnings_is_stored_with_the_headers_and_needs_its_level() {
+    fn rejecting_warnings_is_stored_with_the_headers() {
         let check = ExternalCheck {
             rejects_warnings: true,
             ..webhook(&[("x-scope-orgid", "shop")])
         };
         let bytes = postcard::to_vec(&check).unwrap();
-        assert_eq!(postcard::from_bytes(&bytes), Ok(check.clone()));
-        assert_eq!(needed_level(check), CHECK_WARNINGS_LEVEL);
+        assert_eq!(postcard::from_bytes(&bytes), Ok(check));
     }
 }

@@ -1,5 +1,6 @@
 //! Sums windows, within a limit on their number of series. Series beyond it are summed as `(other)`, so that totals stay correct.
 
+use crate::ApplyRule;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,8 +11,6 @@ use super::packed::{
 use super::{OTHER_SERIES, WindowTier};
 use crate::EndpointSample;
 
-/// The feature level from which a window holds [`MAX_WINDOW_SERIES`].
-const LARGE_WINDOW_LEVEL: u32 = 14;
 /// Maximum number of endpoints in a window, and also of backends.
 pub const MAX_WINDOW_SERIES: usize = 20_000;
 const MAX_SERIES_BEFORE_LEVEL_14: usize = 2_000;
@@ -41,7 +40,7 @@ impl SeriesLimit {
             max,
             retention: SeriesRetention::Oldest,
         };
-        if feature_level < LARGE_WINDOW_LEVEL {
+        if feature_level < ApplyRule::LargeWindows.level() {
             return oldest(MAX_SERIES_BEFORE_LEVEL_14);
         }
         if tier == WindowTier::FleetTotal {

@@ -93,7 +93,7 @@ impl TestCluster {
         };
         let node_id = id(node);
         let stream = SampleStreamId(Uuid::from_u128(9));
-        if self.state.meta().feature_level < crate::BUDGET_LEVEL {
+        if !self.state.has_rule(crate::ApplyRule::Budget) {
             let samples = vec![sample];
             self.apply(Command::RecordStatistics {
                 node_id,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::{ApplyTransaction, ClusterState};
 use crate::access::{AccessPlanner, PrunableKeys};
 use crate::{
-    ACCESS_LEVEL, AccessChange, AccessCommand, AccessEntry, AccessList, AccessRecord, ApiKeyUsage,
+    AccessChange, AccessCommand, AccessEntry, AccessList, AccessRecord, ApiKeyUsage, ApplyRule,
     CommandError, CommandOutput, Digest, FleetName, GatewayKind, MAX_ACCESS_ENTRIES, Millis,
     NewApiKey, RecordKey, RecoveredEntries, SAFE_DEFAULTS_LEVEL,
 };
@@ -23,7 +23,7 @@ impl ClusterState {
     /// Whether the fleet's nodes may run KrakenD CE with API keys or shared limits, which it ignores.
     pub fn allows_community_edition(&self, fleet: &FleetName) -> bool {
         let list = self.access_lists.get(fleet);
-        self.meta.feature_level < ACCESS_LEVEL
+        !self.has_rule(ApplyRule::AccessLists)
             || (list.is_some_and(|it| it.meta.allows_community_edition)
                 && self.declared_gateway(fleet) != Some(GatewayKind::Embedded))
     }
@@ -44,7 +44,7 @@ impl ApplyTransaction<'_> {
             list: self.state.access_list(fleet),
             now: self.now,
             by: &command.by,
-            can_change_roles: self.state.meta.feature_level >= crate::CATALOG_LEVEL,
+            can_change_roles: self.state.has_rule(ApplyRule::KeyUsage),
         };
         let records = match &command.change {
             AccessChange::CreateKey { key, .. } => planner.import(std::slice::from_ref(key))?,
@@ -103,7 +103,7 @@ impl ApplyTransaction<'_> {
     /// Emits the event that explains the following 401 responses. A revoked value may be personal
     /// data, and is left out.
     fn report_revocation(&mut self, command: &AccessCommand) {
-        if self.state.meta.feature_level < crate::ALERTING_LEVEL {
+        if !self.state.has_rule(ApplyRule::RevocationEvents) {
             return;
         }
         let revoked = match &command.change {

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use super::{ApplyTransaction, ClusterState, summary};
 use crate::{
-    AuditActor, AuditChain, AuditChannel, AuditRecord, AuditTrail, Change, Command, CommandError,
-    CommandOutput, Digest, FleetName, IDENTITY_LEVEL, Millis, NodeState, ObservedRequest,
-    RIGHTS_LEVEL, ServedChange,
+    ApplyRule, AuditActor, AuditChain, AuditChannel, AuditRecord, AuditTrail, Change, Command,
+    CommandError, CommandOutput, Digest, FleetName, Millis, NodeState, ObservedRequest,
+    ServedChange,
     audit::{AuditHashFormat, sanitize_text},
 };
 
@@ -45,7 +45,7 @@ impl ApplyTransaction<'_> {
             || matches!(result, CommandOutput::Registered { fresh: false, .. });
         if !is_noop && !self.state.is_forming() {
             let mut summary = summary.complete(self.state, command, &result, self.now);
-            if self.state.meta.feature_level >= IDENTITY_LEVEL {
+            if self.state.has_rule(ApplyRule::TokenDetails) {
                 summary.add_deviations(command, self.override_reason.as_deref());
             }
             self.append_audit_record(AuditTrail::Writes, self.now, actor, summary);
@@ -130,7 +130,7 @@ impl ApplyTransaction<'_> {
 
     /// Sets fields of this entry's record that are known only after it was appended.
     fn annotate_audit_record(&mut self, annotate: impl FnOnce(&mut AuditRecord)) {
-        if self.state.meta.feature_level < RIGHTS_LEVEL {
+        if !self.state.has_rule(ApplyRule::Grants) {
             return;
         }
         let format = AuditHashFormat::at_level(self.state.meta.feature_level);

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use super::ApplyTransaction;
 use crate::{
-    FleetName, Grant, GrantSet, NewToken, RIGHTS_LEVEL, RecordKey, SAFE_DEFAULTS_LEVEL,
-    TokenDetails, TokenId,
+    ApplyRule, FleetName, Grant, GrantSet, NewToken, RecordKey, SAFE_DEFAULTS_LEVEL, TokenDetails,
+    TokenId,
 };
 
 type Fleets = BTreeSet<FleetName>;
@@ -31,7 +31,7 @@ impl Narrowing {
 impl ApplyTransaction<'_> {
     /// A grant for all fleets stays in those that still have the team.
     pub(super) fn end_team_grants(&mut self, fleet: &FleetName, team: &str) {
-        if self.state.meta.feature_level < RIGHTS_LEVEL {
+        if !self.state.has_rule(ApplyRule::Grants) {
             return;
         }
         let mut other_fleets = Fleets::from_iter(self.state.fleets.keys().cloned());

@@ -5,8 +5,8 @@
 
 use super::{ApplyTransaction, ClusterState};
 use crate::{
-    AuditActor, ChangeStatus, Command, CommandError, CommandOutput, EventKind, FleetName,
-    PolicyEnforcement, PolicyViolation, RecordKey, Rollout, RolloutAction, RolloutPhase,
+    ApplyRule, AuditActor, ChangeStatus, Command, CommandError, CommandOutput, EventKind,
+    FleetName, PolicyEnforcement, PolicyViolation, RecordKey, Rollout, RolloutAction, RolloutPhase,
     RolloutReason, TokenRole,
 };
 
@@ -124,7 +124,7 @@ impl ApplyTransaction<'_> {
                 }
             }
             Command::RetryRollout(retry) if retry.accept => Err(PolicyViolation::AcceptedFinding),
-            _ if self.state.has_change_level() => Ok(()),
+            _ if self.state.has_rule(ApplyRule::Changes) => Ok(()),
             _ => self.check_legacy_options(fleet, command),
         }
     }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::{ApplyTransaction, ClusterState};
 use crate::{
-    ActiveSecretRecord, CommandError, CommandOutput, EventKind, FormerGroup, ManagerId, NewEpoch,
-    NewEpochReason, RecordKey,
+    ActiveSecretRecord, ApplyRule, CommandError, CommandOutput, EventKind, FormerGroup, ManagerId,
+    NewEpoch, NewEpochReason, RecordKey,
 };
 
 impl ClusterState {
@@ -42,7 +42,7 @@ impl ApplyTransaction<'_> {
                 least: self.state.meta.epoch + 1,
             });
         }
-        if self.state.has_change_level() {
+        if self.state.has_rule(ApplyRule::Changes) {
             self.skip_lost_numbers(Duration::from_millis(
                 self.entry_time_ms.saturating_sub(self.previous_time_ms),
             ));

@@ -3,7 +3,7 @@
 use super::series::MAX_DROPPED_PER_TICK;
 use super::{ApplyTransaction, ClusterState};
 use crate::series::{HOUR_MS, MINUTE_MS, TieredWindowKey, WindowTier};
-use crate::{BUDGET_LEVEL, Millis, RecordKey};
+use crate::{ApplyRule, Millis, RecordKey};
 
 /// The windows of some tiers that are older than an age.
 struct EvictionStage {
@@ -93,7 +93,7 @@ impl ClusterState {
     }
 
     fn eviction_stage(&self, key: &TieredWindowKey, now: Millis) -> usize {
-        let stages = if self.meta.feature_level < BUDGET_LEVEL {
+        let stages = if !self.has_rule(ApplyRule::Budget) {
             &STAGES[STAGES.len() - STAGES_BEFORE_LEVEL_13..]
         } else if self.unconfirmed_budget().is_some() {
             // New windows take the space of minutes, which expire within a day anyway and whose requests remain in the hours.

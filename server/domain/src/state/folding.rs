@@ -5,10 +5,8 @@ use super::{ApplyTransaction, ClusterState};
 use crate::series::{
     FOLD_AFTER_MS, HOUR_MS, MINUTE_MS, StoredWindowRef, TieredWindowKey, WindowTier, align_down,
 };
-use crate::{FleetName, Millis, RecordKey};
+use crate::{ApplyRule, FleetName, Millis, RecordKey};
 
-/// The feature level from which a tick may fold a minute for some fleets only.
-const PARTIAL_FOLD_LEVEL: u32 = 14;
 /// Maximum number of minutes that one tick folds. Even an idle group ticks once a minute, so a backlog always shrinks.
 const MAX_MINUTES_PER_TICK: usize = 16;
 /// A tick stops once the totals that it has added to had this size.
@@ -118,7 +116,7 @@ impl ClusterState {
             after: self.last_folded_fleet.clone(),
             through: None,
         };
-        if self.meta.feature_level < PARTIAL_FOLD_LEVEL {
+        if !self.has_rule(ApplyRule::PartialFolds) {
             return fleets;
         }
         let windows = self.window_refs_from(WindowTier::FleetMinute, minute);

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use super::{ApplyTransaction, ClusterState};
 use crate::{
-    CommandError, CommandOutput, Incident, IncidentAcknowledgement, IncidentKey, IncidentSilence,
-    LabelMatchers, LabelSilence, MINUTE_MS, RIGHTS_LEVEL, RecordKey, SAFE_DEFAULTS_LEVEL,
+    ApplyRule, CommandError, CommandOutput, Incident, IncidentAcknowledgement, IncidentKey,
+    IncidentSilence, LabelMatchers, LabelSilence, MINUTE_MS, RecordKey, SAFE_DEFAULTS_LEVEL,
 };
 
 const MAX_SILENCES: usize = 1_000;
@@ -107,8 +107,7 @@ impl ApplyTransaction<'_> {
         new: Option<IncidentAcknowledgement>,
         is_by_member: bool,
     ) -> Result<bool, CommandError> {
-        let is_for_team =
-            new.is_some() && is_by_member && self.state.meta.feature_level >= RIGHTS_LEVEL;
+        let is_for_team = new.is_some() && is_by_member && self.state.has_rule(ApplyRule::Grants);
         let output = self.change_incident(id, |incident| {
             incident.acknowledgement =
                 new.map(|new| incident.acknowledgement.take().unwrap_or(new));

@@ -5,8 +5,8 @@ use std::sync::LazyLock;
 use super::{ApplyTransaction, ClusterState};
 use crate::rollout::STATISTICS_TIMEOUT_MS;
 use crate::{
-    ClusterEvent, CommandError, CommandOutput, ComparisonDetails, EventKind, ExternalCheck,
-    FleetJudgeConfig, FleetName, JUDGE_LEVEL, JudgeOptions, JudgeSettings, MAX_EXTERNAL_CHECKS,
+    ApplyRule, ClusterEvent, CommandError, CommandOutput, ComparisonDetails, EventKind,
+    ExternalCheck, FleetJudgeConfig, FleetName, JudgeOptions, JudgeSettings, MAX_EXTERNAL_CHECKS,
     Millis, RecordKey, Rollout, RolloutPhase, RolloutReason,
 };
 
@@ -64,7 +64,7 @@ impl ClusterState {
     }
 
     pub(crate) fn has_judge_options(&self) -> bool {
-        self.meta.feature_level >= JUDGE_LEVEL
+        self.has_rule(ApplyRule::JudgeOptions)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::{ApplyTransaction, ClusterState};
 use crate::{
-    CATALOG_LEVEL, CommandOutput, Day, FleetName, RecordKey, UsageBatch, UsageBlockKey, UsageKind,
+    ApplyRule, CommandOutput, Day, FleetName, RecordKey, UsageBatch, UsageBlockKey, UsageKind,
     UsageSlot,
 };
 
@@ -45,7 +45,7 @@ impl ApplyTransaction<'_> {
     }
 
     pub(super) fn tick_key_usage(&mut self) {
-        if self.state.meta.feature_level < CATALOG_LEVEL {
+        if !self.state.has_rule(ApplyRule::KeyUsage) {
             return;
         }
         self.settle_usage_start();

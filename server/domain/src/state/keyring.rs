@@ -332,12 +332,7 @@ mod tests {
 
     #[test]
     fn the_initial_key_encrypts_in_a_new_group_and_not_in_an_upgraded_one() {
-        for (levels, encrypts) in [
-            (&[15][..], true),
-            (&[10, 15], true),
-            (&[14], false),
-            (&[14, 15], false),
-        ] {
+        for (levels, encrypts) in [(&[15][..], true), (&[14], false), (&[14, 15], false)] {
             let mut state = bootstrapped(1);
             for &level in levels {
                 let by = "admin".into();

@@ -5,13 +5,20 @@ use uuid::Uuid;
 
 use super::{ApplyTransaction, FleetRecord};
 use crate::{
-    CommandError, CommandOutput, EventKind, FleetName, IdempotencyRecord, ManagerChange, ManagerId,
-    ManagerRecord, Millis, NodeRecord, NodeState, RecordKey, TokenRecord, WatchTopic,
+    ApplyRule, CommandError, CommandOutput, EventKind, FleetName, IdempotencyRecord, ManagerChange,
+    ManagerId, ManagerRecord, Millis, NodeRecord, NodeState, RecordKey, TokenRecord, WatchTopic,
 };
 
 /// How long one-minute statistics windows are retained.
 pub(super) const WINDOW_RETENTION_MS: Millis = 24 * 3_600_000;
 const MAX_FLEETS: usize = 1_000;
+
+impl super::ClusterState {
+    /// Whether the group has yet to be formed, or to be raised by its leader. It then serves nothing.
+    pub fn is_below_oldest_level(&self) -> bool {
+        self.meta.feature_level < crate::OLDEST_LEVEL
+    }
+}
 
 impl ApplyTransaction<'_> {
     pub(super) fn apply_bootstrap(
@@ -73,7 +80,7 @@ impl ApplyTransaction<'_> {
             Some(manager) => manager.name.clone(),
             None => manager_id.to_string(),
         };
-        let stores_term = self.state.meta.feature_level >= crate::INCIDENT_LEVEL;
+        let stores_term = self.state.has_rule(ApplyRule::TermInEvents);
         self.emit(
             EventKind::LeaderElected,
             format!("{name} leads, term {term}"),
@@ -164,22 +171,22 @@ impl ApplyTransaction<'_> {
                 self.fall_back_if_refused(&fleet);
             }
         }
-        if before < crate::ACCESS_LEVEL && level >= crate::ACCESS_LEVEL {
+        let begins = |rule: ApplyRule| (before + 1..=level).contains(&rule.level());
+        if begins(ApplyRule::AccessLists) {
             self.begin_access_level();
         }
         self.end_rights_in_missing_fleets();
-        if before < crate::CHANGE_LEVEL && level >= crate::CHANGE_LEVEL {
+        if begins(ApplyRule::Changes) {
             self.migrate_to_changes();
         }
-        if before < crate::RIGHTS_LEVEL && level >= crate::RIGHTS_LEVEL {
+        if begins(ApplyRule::Grants) {
             self.keep_highest_rule();
             self.excuse_old_restore();
         }
-        // A new group waits at the first release's level until all its voters have responded.
-        if before <= crate::RELEASED_LEVEL && level >= crate::SAFE_DEFAULTS_LEVEL {
+        if begins(ApplyRule::Formed) && level >= crate::SAFE_DEFAULTS_LEVEL {
             self.encrypt_initial_gossip_key();
         }
-        if level >= crate::CATALOG_LEVEL {
+        if self.state.has_rule(ApplyRule::KeyUsage) {
             self.settle_usage_start();
         }
         Ok(CommandOutput::Done)

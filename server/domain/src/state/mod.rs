@@ -25,7 +25,6 @@ mod fleet_rules;
 mod fleets;
 mod folding;
 mod former_nodes;
-mod forming;
 mod gateway_certificates;
 mod idempotent;
 mod incident_responses;
@@ -35,7 +34,7 @@ mod judge;
 mod key_usage;
 mod keyring;
 mod leases;
-mod legacy;
+pub(crate) mod legacy;
 mod licensing;
 mod membership;
 mod node_conditions;
@@ -72,7 +71,6 @@ mod token_details;
 mod tokens;
 mod transaction;
 mod uploads;
-mod wording;
 
 #[cfg(test)]
 mod tests;
@@ -102,7 +100,6 @@ pub use bundle_files::StoredBundleFile;
 use node_table::NodeTable;
 pub use pruning::{DEFAULT_KEEP_VERSIONS, MAX_VERSION_RECORDS, MIN_KEEP_VERSIONS};
 use transaction::ApplyTransaction;
-pub use wording::plural;
 
 /// Everything that the managers agree on. Cloning is cheap: the maps share their structure.
 #[derive(Clone, Debug, Default)]
@@ -432,14 +429,14 @@ impl ApplyTransaction<'_> {
             Command::Notification(command) => self.apply_notification_command(command),
             Command::Alerting(command) => self.apply_alerting_command(command),
             Command::Change { fleet, command } => self.apply_change_command(fleet, command),
-            Command::Publish(_)
-            | Command::PublishUpload { .. }
-            | Command::PublishWith { .. }
-            | Command::BeginRollout { .. }
+            Command::Publish(_) | Command::PublishUpload { .. } | Command::PublishWith { .. } => {
+                self.apply_released_command(command)
+            }
+            Command::BeginRollout { .. }
             | Command::SteerRollout { .. }
             | Command::RetryRollout(_)
-            | Command::WithJudgeOptions { .. }
-            | Command::Team { .. } => self.apply_released_command(command),
+            | Command::WithJudgeOptions { .. } => self.apply_rollout_request(command),
+            Command::Team { fleet, command } => self.apply_team_command(fleet, command),
             Command::Access(command) => self.apply_access_command(command),
             Command::SetLabels { node_id, labels } => self.apply_set_labels(*node_id, labels),
             Command::SetNodeProfile { node_id, profile } => {

@@ -24,20 +24,14 @@ impl ClusterState {
         profile.map_or(&[], |it| &it.ejected_hosts)
     }
 
-    /// Whether a node has a capability. Below `PROFILE_LEVEL` no profile is stored, so the node's release version decides.
-    pub fn has_capability(&self, node: &NodeRecord, capability: NodeCapability) -> bool {
-        match self.node_profile(node.id) {
-            Some(profile) => profile.capabilities.contains(capability.name()),
-            None => capability.is_in_release(&node.version),
-        }
-    }
-
-    /// The names of the node's capabilities, limited to those that this binary knows.
-    pub fn capabilities(&self, node: &NodeRecord) -> Vec<String> {
-        let all = NodeCapability::ALL.into_iter();
-        all.filter(|it| self.has_capability(node, *it))
-            .map(|it| it.name().to_owned())
-            .collect()
+    /// The capabilities of this release that a node has not announced.
+    pub fn missing_capabilities(&self, node: NodeId) -> Vec<NodeCapability> {
+        let profile = self.node_profile(node);
+        let mut missing = NodeCapability::ALL.to_vec();
+        missing.retain(|capability| {
+            profile.is_none_or(|profile| !profile.capabilities.contains(capability.name))
+        });
+        missing
     }
 }
 

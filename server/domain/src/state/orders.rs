@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{ApplyTransaction, ClusterState};
 use crate::rollout::FleetVersionAssignments;
 use crate::{
-    BatchMember, FleetName, GatewayKind, MEMBERSHIP_LEVEL, NodeAssignment, NodeId, NodeRecord,
-    RecordKey, Rollout, RolloutChange, VersionStatus,
+    ApplyRule, BatchMember, FleetName, GatewayKind, NodeAssignment, NodeId, NodeRecord, RecordKey,
+    Rollout, RolloutChange, VersionStatus,
 };
 
 impl ClusterState {
@@ -96,7 +96,7 @@ impl ApplyTransaction<'_> {
     /// a node on its current one, so later orders must repeat these.
     fn individual_gateways(&self, fleet: &FleetName) -> BTreeMap<NodeId, GatewayKind> {
         let orders = self.state.orders.get(fleet).filter(|it| {
-            it.base.gateway.is_none() && self.state.meta.feature_level >= MEMBERSHIP_LEVEL
+            it.base.gateway.is_none() && self.state.has_rule(ApplyRule::RolloutMembership)
         });
         let own = orders.into_iter().flat_map(|it| &it.nodes);
         own.filter_map(|(id, order)| Some((*id, order.gateway?)))
@@ -181,7 +181,7 @@ impl ApplyTransaction<'_> {
         // assignment requests a restart too.
         let is_restart = rollout.change == RolloutChange::Restart
             && !is_rollback
-            && self.state.meta.feature_level >= MEMBERSHIP_LEVEL;
+            && self.state.has_rule(ApplyRule::RolloutMembership);
         let ordered = rollout.batches.iter().flat_map(|it| &it.members);
         let ordered = ordered.filter(|it| it.ordered.is_some());
         let ordered: BTreeSet<_> = ordered.map(|it| it.id).collect();

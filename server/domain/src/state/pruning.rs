@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::{ApplyTransaction, ClusterState};
-use crate::{Command, CommandError, CommandOutput, EventKind, FleetName, NodeState, VersionStatus};
+use crate::{
+    ApplyRule, Command, CommandError, CommandOutput, EventKind, FleetName, NodeState, VersionStatus,
+};
 
 /// The default number of documents that a fleet retains.
 pub const DEFAULT_KEEP_VERSIONS: u32 = 100;
@@ -14,9 +16,6 @@ pub const DEFAULT_KEEP_VERSIONS: u32 = 100;
 pub const MIN_KEEP_VERSIONS: u32 = 2;
 /// Maximum number of version records per fleet, with or without their documents.
 pub const MAX_VERSION_RECORDS: u64 = 10_000;
-/// The feature level from which `keep` counts distinct documents instead of versions. The rule depends on the level because all
-/// managers must prune the same versions.
-const DISTINCT_LEVEL: u32 = 11;
 /// Maximum number of documents, and of version records, that one log entry drops.
 const MAX_PRUNED_PER_ENTRY: usize = 256;
 
@@ -71,7 +70,7 @@ impl ClusterState {
     /// Returns the newest version of each of the last `keep` distinct documents, so that publishing one document repeatedly does
     /// not evict the other rollback targets.
     fn newest_distinct(&self, fleet: &FleetName, keep: u64) -> Vec<u64> {
-        if self.meta.feature_level < DISTINCT_LEVEL {
+        if !self.has_rule(ApplyRule::DistinctVersions) {
             return Vec::new();
         }
         let mut seen = BTreeSet::new();
@@ -125,7 +124,7 @@ impl ApplyTransaction<'_> {
         let mut prunable = self.state.prunable(fleet, keep);
         prunable.documents.truncate(MAX_PRUNED_PER_ENTRY);
         prunable.records.truncate(MAX_PRUNED_PER_ENTRY);
-        let drops_references = self.state.has_change_level();
+        let drops_references = self.state.has_rule(ApplyRule::Changes);
         for number in &prunable.documents {
             self.state.versions.update(fleet, number, |version| {
                 version.body = Bytes::new();
@@ -152,7 +151,7 @@ impl ApplyTransaction<'_> {
             1 => format!("the document of v{first} was dropped"),
             _ => format!("{count} documents were dropped, of v{first} to v{last}"),
         };
-        let different = if self.state.meta.feature_level < DISTINCT_LEVEL {
+        let different = if !self.state.has_rule(ApplyRule::DistinctVersions) {
             ""
         } else {
             " different ones"

@@ -50,7 +50,7 @@ mod tests {
 
     fn state() -> ClusterState {
         let mut state = ClusterState::default();
-        state.meta.feature_level = crate::RELEASED_LEVEL;
+        state.meta.feature_level = crate::ApplyRule::Formed.level();
         state
     }
 

@@ -2,7 +2,7 @@
 
 use super::{ApplyTransaction, ClusterState};
 use crate::{
-    CommandOutput, FormerGroup, HOUR_MS, JoinTokenRecord, NewEpochReason, NodeRecord, RIGHTS_LEVEL,
+    ApplyRule, CommandOutput, FormerGroup, HOUR_MS, JoinTokenRecord, NewEpochReason, NodeRecord,
     RecordKey, RestoreReview, RevertedNode, TokenId, TokenRecord,
 };
 
@@ -32,7 +32,7 @@ impl ClusterState {
     }
 
     pub fn unreviewed_restore(&self) -> Option<&FormerGroup> {
-        if self.meta.feature_level < RIGHTS_LEVEL {
+        if !self.has_rule(ApplyRule::Grants) {
             return None;
         }
         self.last_restore()
@@ -87,7 +87,7 @@ impl ClusterState {
 impl ApplyTransaction<'_> {
     /// A session may have been ended after the backup, and signing in again costs little.
     pub(super) fn end_sessions_after_restore(&mut self) {
-        if self.state.meta.feature_level >= RIGHTS_LEVEL {
+        if self.state.has_rule(ApplyRule::Grants) {
             self.remove_exchanged_tokens(|_, _| true);
         }
     }

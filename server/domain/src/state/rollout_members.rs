@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::{ApplyTransaction, plural};
-use crate::{EventKind, NodeId, Rollout, RolloutPhase, plan_batches};
+use super::ApplyTransaction;
+use crate::{EventKind, NodeId, Rollout, RolloutPhase, plan_batches, plural};
 
 impl ApplyTransaction<'_> {
     pub(super) fn join_rollout(&mut self, rollout: &mut Rollout, nodes: &[NodeId]) {

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use super::{ApplyTransaction, plural};
+use super::ApplyTransaction;
 use crate::rollout::WATCH_MS;
 use crate::{
     CommandError, CommandOutput, EventKind, FleetName, Rollout, RolloutChange, RolloutPhase,
-    RolloutReason, RolloutStep, TrafficComparison,
+    RolloutReason, RolloutStep, TrafficComparison, plural,
 };
 
 impl ApplyTransaction<'_> {

@@ -2,20 +2,17 @@
 
 use std::sync::Arc;
 
-use super::{ApplyTransaction, ClusterState, plural};
+use super::{ApplyTransaction, ClusterState};
 use crate::change::BatchProgress;
 use crate::rollout::{RolloutJudgeRecord, effective_policy};
 use crate::{
-    ChangeId, CommandError, EventKind, FleetName, JudgeOptions, NodeId, Rollout, RolloutChange,
-    RolloutOptions, RolloutPhase, RolloutReason, plan_batches,
+    ApplyRule, ChangeId, CommandError, EventKind, FleetName, JudgeOptions, NodeId, Rollout,
+    RolloutChange, RolloutOptions, RolloutPhase, RolloutReason, plan_batches, plural,
 };
 
 /// Maximum number of rollouts retained per fleet. The oldest is evicted first. Failed rollouts that block their configuration
 /// from being published again are exempt, as long as they fill at most half of the slots.
 const MAX_ROLLOUTS_PER_FLEET: usize = 50;
-
-/// Below this level, the commands in rejections omit the fleet `default`.
-const NAMED_FLEET_LEVEL: u32 = 14;
 
 pub(super) struct NewRollout {
     pub change: RolloutChange,
@@ -34,7 +31,7 @@ impl ClusterState {
     /// [`Rollout::command`] for a rejection, which all managers of a mixed group must store alike.
     pub(super) fn suggested_command(&self, rollout: &Rollout, verb: &str) -> String {
         let is_default = rollout.fleet == FleetName::default_fleet();
-        if is_default && self.meta().feature_level < NAMED_FLEET_LEVEL {
+        if is_default && !self.has_rule(ApplyRule::NamedFleets) {
             return format!("krakend-cluster-manager rollout {verb} {}", rollout.id);
         }
         rollout.command(verb)
@@ -218,7 +215,7 @@ impl ApplyTransaction<'_> {
                 rollout.phase = RolloutPhase::RolledBack;
             } else {
                 if matches!(rollout.change, RolloutChange::Gateway(_))
-                    && self.state.meta.feature_level >= crate::MEMBERSHIP_LEVEL
+                    && self.state.has_rule(ApplyRule::RolloutMembership)
                 {
                     self.order_rollback(&rollout, |_| true);
                 }
@@ -242,7 +239,7 @@ impl ApplyTransaction<'_> {
     pub(super) fn store_rollout(&mut self, mut rollout: Rollout) {
         rollout.revision += 1;
         let stored = self.state.rollout(&rollout.fleet, rollout.id);
-        if self.state.has_change_level()
+        if self.state.has_rule(ApplyRule::Changes)
             && stored.is_none_or(|stored| BatchProgress::of(stored) != BatchProgress::of(&rollout))
         {
             rollout.progress_ms = self.now;

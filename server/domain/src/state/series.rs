@@ -8,7 +8,7 @@ use crate::series::{
     PackedWindow, SeriesLimit, SeriesMeta, StoredWindowRef, TieredWindowKey, WindowHeader,
     WindowTier, align_down, effective_start_ms, lower_bound,
 };
-use crate::{BUDGET_LEVEL, CommandError, CommandOutput, FleetName, Millis, NodeId, RecordKey};
+use crate::{ApplyRule, CommandError, CommandOutput, FleetName, Millis, NodeId, RecordKey};
 
 /// Maximum number of windows that one tick drops.
 pub(super) const MAX_DROPPED_PER_TICK: usize = 5_000;
@@ -326,7 +326,7 @@ impl ClusterState {
     }
 
     fn next_window_to_close(&self) -> Option<TieredWindowKey> {
-        if self.meta.feature_level < BUDGET_LEVEL {
+        if !self.has_rule(ApplyRule::Budget) {
             return None;
         }
         self.series.next_to_close(self.series_meta.folded_until_ms)

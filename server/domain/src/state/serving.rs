@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use super::{ApplyTransaction, ClusterState};
 use crate::{
-    Digest, EventKind, FleetName, NodeRecord, NodeState, Rollout, RolloutChange, RolloutPhase,
-    SERVING_LEVEL, VersionHistory, VersionRecord, VersionStatus,
+    ApplyRule, Digest, EventKind, FleetName, NodeRecord, NodeState, Rollout, RolloutChange,
+    RolloutPhase, VersionHistory, VersionRecord, VersionStatus,
 };
 
 impl ClusterState {
@@ -67,13 +67,13 @@ impl ClusterState {
         stored.or_else(of_rollout).or_else(earlier).unwrap_or(0)
     }
 
-    /// Whether `config rollback` published the version; known from [`SERVING_LEVEL`] on.
+    /// Whether `config rollback` published the version; known from level 12 on.
     pub fn is_rollback(&self, fleet: &FleetName, number: u64) -> bool {
         self.stored_history(fleet, number)
             .is_some_and(|it| it.is_rollback)
     }
 
-    /// Whether a pipeline or script published the version's content; known from [`SERVING_LEVEL`] on.
+    /// Whether a pipeline or script published the version's content; known from level 12 on.
     pub fn is_from_pipeline(&self, fleet: &FleetName, number: u64) -> bool {
         self.stored_history(fleet, number)
             .is_some_and(|it| it.from_pipeline)
@@ -186,14 +186,14 @@ impl ClusterState {
     }
 
     pub(crate) fn tracks_serving(&self) -> bool {
-        self.meta.feature_level >= SERVING_LEVEL
+        self.has_rule(ApplyRule::VersionHistory)
     }
 
     fn stored_history(&self, fleet: &FleetName, number: u64) -> Option<&VersionHistory> {
         self.version(fleet, number)?.history.as_ref()
     }
 
-    /// Infers the status of a version that was published below [`SERVING_LEVEL`] from its rollout, the fleet's nodes and the
+    /// Infers the status of a version that was published below level 12 from its rollout, the fleet's nodes and the
     /// retained events.
     fn inferred_status(&self, fleet: &FleetName, number: u64) -> VersionStatus {
         if let Some(rollout) = self.rollout_of(fleet, number) {

@@ -4,8 +4,8 @@ use super::summary::AuditSummary;
 use super::{ApplyTransaction, ClusterState};
 use crate::table::Format;
 use crate::{
-    AccessSettings, CommandError, CommandOutput, GrantSet, IdentityCommand, RIGHTS_LEVEL,
-    RecordKey, ResourceKey, RuleCombination, SignInProvider, SignInRule, TokenOrigin,
+    AccessSettings, ApplyRule, CommandError, CommandOutput, GrantSet, IdentityCommand, RecordKey,
+    ResourceKey, RuleCombination, SignInProvider, SignInRule, TokenOrigin,
 };
 
 const MAX_PROVIDERS: usize = 50;
@@ -39,7 +39,7 @@ impl ClusterState {
     /// Whether somebody whom several rules admit gets the rights of all.
     pub fn combines_rules(&self) -> bool {
         match self.rule_combination {
-            RuleCombination::Initial => self.meta.feature_level >= RIGHTS_LEVEL,
+            RuleCombination::Initial => self.has_rule(ApplyRule::Grants),
             RuleCombination::Upgraded => false,
             RuleCombination::Chosen { is_combined } => is_combined,
         }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use super::{ApplyTransaction, ClusterState};
 use crate::change::PolicyBinding;
 use crate::{
-    Change, ChangeContent, ChangeKind, ChangeRequest, Command, CommandError, CommandOutput,
-    EventKind, JudgeOptions, Owner, Rollout, RolloutAction, RolloutChange, RolloutOptions,
-    RolloutPhase, RolloutPolicy, RolloutReason, RolloutRetry,
+    ApplyRule, Change, ChangeContent, ChangeKind, ChangeRequest, Command, CommandError,
+    CommandOutput, EventKind, JudgeOptions, Owner, Rollout, RolloutAction, RolloutChange,
+    RolloutOptions, RolloutPhase, RolloutPolicy, RolloutReason, RolloutRetry,
 };
 
 /// Maximum number of findings that operators can accept for one rollout.
@@ -36,6 +36,27 @@ impl ClusterState {
 }
 
 impl ApplyTransaction<'_> {
+    /// Applies an operator's command about a rollout, which may come with the judge's options.
+    pub(super) fn apply_rollout_request(
+        &mut self,
+        request: &Command,
+    ) -> Result<CommandOutput, CommandError> {
+        let (command, judge) = match request {
+            Command::WithJudgeOptions { options, command } => {
+                (command.as_ref(), JudgeOptions::clone(options))
+            }
+            command => (command, JudgeOptions::default()),
+        };
+        let is_about_rollout = matches!(
+            command,
+            Command::BeginRollout { .. } | Command::SteerRollout { .. } | Command::RetryRollout(_)
+        );
+        if !is_about_rollout || !self.state.has_rule(ApplyRule::Changes) {
+            return self.apply_released_command(request);
+        }
+        self.apply_rollout_command(command, judge)
+    }
+
     pub(super) fn apply_rollout_command(
         &mut self,
         command: &Command,

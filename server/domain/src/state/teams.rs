@@ -6,8 +6,8 @@ use super::summary::AuditSummary;
 use super::{ApplyTransaction, ClusterState};
 use crate::change::ChangeCounters;
 use crate::{
-    CommandError, CommandOutput, Digest, EventKind, FleetName, MAX_TEAMS_PER_FLEET, Objective,
-    Owner, RecordKey, ResourceKey, Team, TeamCommand,
+    ApplyRule, CommandError, CommandOutput, Digest, EventKind, FleetName, MAX_TEAMS_PER_FLEET,
+    Objective, Owner, RecordKey, ResourceKey, Team, TeamCommand,
 };
 
 impl ClusterState {
@@ -106,7 +106,7 @@ impl ClusterState {
     /// The teams whose changes made this version.
     pub fn teams_of_version(&self, fleet: &FleetName, number: u64) -> Vec<String> {
         match self.version(fleet, number) {
-            Some(version) if self.has_change_level() => version.teams.clone(),
+            Some(version) if self.has_rule(ApplyRule::Changes) => version.teams.clone(),
             _ if self.is_team_version(fleet, number) => self.teams_changed_by(fleet, number),
             _ => Vec::new(),
         }
@@ -114,7 +114,7 @@ impl ClusterState {
 
     /// Whether a version is a batch or a team's rollback, and so changes nothing of the platform's.
     pub fn is_team_version(&self, fleet: &FleetName, number: u64) -> bool {
-        if !self.has_change_level() {
+        if !self.has_rule(ApplyRule::Changes) {
             return self.is_legacy_team_version(fleet, number);
         }
         self.version(fleet, number)
@@ -166,6 +166,20 @@ fn describe_team(team: &Team) -> String {
 }
 
 impl ApplyTransaction<'_> {
+    pub(super) fn apply_team_command(
+        &mut self,
+        fleet: &FleetName,
+        command: &crate::TeamCommand,
+    ) -> Result<CommandOutput, CommandError> {
+        self.state.ensure_fleet(fleet)?;
+        match command {
+            crate::TeamCommand::SetTeam { name, team, by } => {
+                self.apply_set_team(fleet, name, team.as_ref(), by)
+            }
+            released => self.apply_released_team_command(fleet, released),
+        }
+    }
+
     pub(super) fn apply_set_team(
         &mut self,
         fleet: &FleetName,
@@ -233,7 +247,7 @@ impl ApplyTransaction<'_> {
             (Owner::Team(name.into()), &adopted, &released),
             (Owner::Platform, &released, &adopted),
         ] {
-            if !self.state.has_change_level() {
+            if !self.state.has_rule(ApplyRule::Changes) {
                 if stored.is_some() && !gained.is_empty() {
                     self.record_legacy_gain(fleet, &owner);
                 }
@@ -251,7 +265,7 @@ impl ApplyTransaction<'_> {
                 });
             }
         }
-        if self.state.has_change_level() && !released.is_empty() {
+        if self.state.has_rule(ApplyRule::Changes) && !released.is_empty() {
             let mut counters = self.state.counters(fleet);
             counters.released_at = self.state.fleet(fleet).map_or(0, |record| record.newest);
             self.state.change_counters.insert(fleet, (), counters);
@@ -263,7 +277,7 @@ impl ApplyTransaction<'_> {
     fn ensure_nothing_pending(&self, fleet: &FleetName, name: &str) -> Result<(), CommandError> {
         let status = match self.state.pending_change(fleet, &Owner::Team(name.into())) {
             None => return Ok(()),
-            Some(pending) if self.state.has_change_level() => pending.describe(),
+            Some(pending) if self.state.has_rule(ApplyRule::Changes) => pending.describe(),
             Some(pending) => super::legacy::describe(pending),
         };
         Err(CommandError::TeamState(format!(

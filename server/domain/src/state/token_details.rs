@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use super::{ApplyTransaction, ClusterState};
 use crate::{
-    CommandError, CommandOutput, GrantSet, IDENTITY_LEVEL, Identity, Millis, NewToken, RecordKey,
+    ApplyRule, CommandError, CommandOutput, GrantSet, Identity, Millis, NewToken, RecordKey,
     SingleRole, TokenDetails, TokenId, TokenRecord, TokenScope,
 };
 
@@ -79,7 +79,7 @@ impl ApplyTransaction<'_> {
 
     /// Records the time and the identity of a new static token.
     pub(super) fn record_token_creation(&mut self, id: TokenId) {
-        if self.state.meta.feature_level < IDENTITY_LEVEL {
+        if !self.state.has_rule(ApplyRule::TokenDetails) {
             return;
         }
         let identity = self

@@ -2,7 +2,7 @@
 
 use super::ApplyTransaction;
 use crate::{
-    CommandError, CommandOutput, EventKind, FleetName, IDENTITY_LEVEL, JoinRole, JoinTokenRecord,
+    ApplyRule, CommandError, CommandOutput, EventKind, FleetName, JoinRole, JoinTokenRecord,
     RecordKey, TokenId, TokenOrigin, TokenRecord, TokenRole, TokenScope,
 };
 
@@ -77,7 +77,7 @@ impl ApplyTransaction<'_> {
     /// Fails unless an admin's token without expiry would remain after these are revoked.
     pub(super) fn ensure_other_admin(&self, revoked: &[TokenId]) -> Result<(), CommandError> {
         // An admin of some fleets cannot create tokens, and so cannot replace the last admin.
-        let counts_bound_admins = self.state.meta.feature_level < IDENTITY_LEVEL;
+        let counts_bound_admins = !self.state.has_rule(ApplyRule::TokenDetails);
         let has_other = self.state.tokens.values().any(|other| {
             other.role == TokenRole::Admin
                 && other.expires_ms.is_none()

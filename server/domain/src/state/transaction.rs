@@ -6,8 +6,8 @@ use uuid::Uuid;
 
 use super::{ClusterState, legacy::LegacyOptions};
 use crate::{
-    ApplyOutcome, ClusterEvent, CommandError, CommandOutput, EventKind, FleetName, LogEntry,
-    Millis, NodeRecord, RecordKey, ServedChange, TokenId, WatchTopic, topic::TopicSet,
+    ApplyOutcome, ApplyRule, ClusterEvent, CommandError, CommandOutput, EventKind, FleetName,
+    LogEntry, Millis, NodeRecord, RecordKey, ServedChange, TokenId, WatchTopic, topic::TopicSet,
 };
 
 /// Maximum number of events retained for the history and for resuming event streams.
@@ -101,7 +101,7 @@ impl<'a> ApplyTransaction<'a> {
         keys.sort_unstable();
         keys.dedup();
         for key in keys {
-            if !self.state.has_change_level() {
+            if !self.state.has_rule(ApplyRule::Changes) {
                 self.changed.extend(super::legacy::side_keys(&key));
             }
             self.mark_changed_unique(key);

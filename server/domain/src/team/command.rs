@@ -1,4 +1,4 @@
-//! The commands that change teams, and below [`crate::CHANGE_LEVEL`] their queue.
+//! The commands that change teams, and below level 14 their queue.
 
 use serde::{Deserialize, Serialize};
 

@@ -11,8 +11,6 @@ use crate::{EndpointPattern, FleetName};
 
 pub use command::{TeamCommand, TeamRollback, TeamSubmission};
 
-/// The feature level that introduced teams.
-pub const TEAM_LEVEL: u32 = 13;
 pub const MAX_TEAMS_PER_FLEET: usize = 500;
 
 /// The grant of a team in one fleet.

@@ -27,7 +27,7 @@ pub fn awaited_reviews(state: &ClusterState) -> Vec<ActiveAlarm> {
             change.id
         );
         Some(
-            alarm(state, kind, fleet, change)?
+            alarm(kind, fleet, change)?
                 .severity(IncidentSeverity::Info)
                 .advice(&advice),
         )
@@ -50,7 +50,7 @@ pub fn failures(state: &ClusterState, now: Millis) -> Vec<ActiveAlarm> {
             }
             _ => return None,
         };
-        alarm(state, kind, fleet, change)
+        alarm(kind, fleet, change)
     })
 }
 
@@ -109,19 +109,13 @@ fn newest_alarms(
     by_owner.into_values().collect()
 }
 
-fn alarm(
-    state: &ClusterState,
-    kind: AlarmKind,
-    fleet: &FleetName,
-    change: &Change,
-) -> Option<ActiveAlarm> {
+fn alarm(kind: AlarmKind, fleet: &FleetName, change: &Change) -> Option<ActiveAlarm> {
     let subject = match change.owner() {
         Owner::Platform => IncidentSubject::Rollout(change.rollout?),
-        Owner::Team(team) if state.has_change_level() => IncidentSubject::TeamChange {
+        Owner::Team(team) => IncidentSubject::TeamChange {
             team: team.clone(),
             number: change.id.number(),
         },
-        Owner::Team(team) => IncidentSubject::Team(team.clone()),
     };
     let mut origin = format!("submitted by {}", change.request.author);
     if let Some(commit) = &change.request.commit {

@@ -4,8 +4,7 @@
 
 use krakend_alerting::{ActiveAlarm, AlarmKind};
 use krakend_domain::{
-    ALERTING_LEVEL, AccessList, AccessRecord, ClusterState, FleetName, HOUR_MS, IncidentSubject,
-    Millis,
+    AccessList, AccessRecord, ClusterState, FleetName, HOUR_MS, IncidentSubject, Millis,
 };
 
 use crate::clock::rfc3339;
@@ -22,10 +21,6 @@ const MAX_ALARMS_PER_FLEET: usize = 20;
 const MAX_KEYS_EXAMINED: usize = 20_000;
 
 pub fn alarms(state: &ClusterState, now: Millis) -> Vec<ActiveAlarm> {
-    // Older managers cannot decode an incident about a key.
-    if state.meta().feature_level < ALERTING_LEVEL {
-        return Vec::new();
-    }
     let fleets = state.fleets().map(|fleet| &fleet.name);
     fleets
         .flat_map(|fleet| fleet_alarms(fleet, &state.access_list(fleet), now))

@@ -119,6 +119,8 @@ pub fn all_alarms(context: &AlarmContext, view: &StateView) -> Vec<ActiveAlarm> 
         context.settings.contact_loss(),
         clock::group_time_ms(state),
     ));
+    let outdated = &context.nodes.sessions.outdated_nodes;
+    alarms.extend(outdated.too_old_alarms(std::time::Instant::now(), clock::group_time_ms(state)));
     alarms.extend(ejected_hosts::alarms(&view.state));
     alarms.extend(stale_names::alarms(
         state,

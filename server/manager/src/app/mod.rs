@@ -12,6 +12,7 @@ use std::{
 };
 
 use anyhow::Context;
+use futures::future::{BoxFuture, FutureExt};
 use krakend_gossip::{AdvertiseResolver, GossipHandle};
 use krakend_proto::tls::ReloadableTls;
 use krakend_raft::{
@@ -100,20 +101,38 @@ fn spawn_tasks(app: &ManagerApp, ports: ManagerListeners) -> JoinSet<anyhow::Res
     }
     tasks.spawn(control::run(app.control.clone()));
     tasks.spawn(control::stay_reachable(app.control.clone()));
-    tasks.spawn(control::drive_rollouts(
-        app.nodes.clone(),
-        crate::endpoints::impact,
-    ));
-    tasks.spawn(control::drive_change_queues(app.nodes.clone()));
-    tasks.spawn(control::maintain_access(app.nodes.clone()));
-    tasks.spawn(control::maintain_catalogs(app.nodes.clone()));
-    tasks.spawn(health::keep_fresh(api.alarms.clone(), stop()));
-    tasks.spawn(collect_evidence(api.alarms.clone(), stop()));
+    // These plan by the present rules, so they must not see the state of an earlier level.
+    let mut spawn_planner = |planner: BoxFuture<'static, anyhow::Result<()>>| {
+        let api = api.clone();
+        tasks.spawn(async move {
+            match api
+                .stop
+                .run_until_cancelled(api.oldest_level_reached())
+                .await
+            {
+                Some(()) => planner.await,
+                None => Ok(()),
+            }
+        });
+    };
+    spawn_planner(control::drive_rollouts(app.nodes.clone(), crate::endpoints::impact).boxed());
+    spawn_planner(control::drive_change_queues(app.nodes.clone()).boxed());
+    spawn_planner(control::maintain_access(app.nodes.clone()).boxed());
+    spawn_planner(control::maintain_catalogs(app.nodes.clone()).boxed());
     let alarm_context = api.alarms.clone();
     let alarms = Arc::new(move |view: &_| evaluate_rules(&alarm_context, view));
-    tasks.spawn(control::record_incidents(group(), alarms.clone(), stop()));
-    tasks.spawn(notifications::deliver(group(), alarms, stop()));
-    tasks.spawn(notifications::LeaderlessReporter::new(app.control.clone()).run());
+    spawn_planner(control::record_incidents(group(), alarms.clone(), stop()).boxed());
+    spawn_planner(notifications::deliver(group(), alarms, stop()).boxed());
+    spawn_planner(
+        notifications::LeaderlessReporter::new(app.control.clone())
+            .run()
+            .boxed(),
+    );
+    spawn_planner(
+        provision::run(app.nodes.provision.clone(), api.licensing.clone(), stop()).boxed(),
+    );
+    tasks.spawn(health::keep_fresh(api.alarms.clone(), stop()));
+    tasks.spawn(collect_evidence(api.alarms.clone(), stop()));
     let locator = app.locator.clone();
     tasks.spawn(gossip::refresh_address(
         settings(),
@@ -133,11 +152,6 @@ fn spawn_tasks(app: &ManagerApp, ports: ManagerListeners) -> JoinSet<anyhow::Res
     tasks.spawn(licensing::run(
         api.licensing.clone(),
         api.watch.clone(),
-        stop(),
-    ));
-    tasks.spawn(provision::run(
-        app.nodes.provision.clone(),
-        api.licensing.clone(),
         stop(),
     ));
     tasks.spawn(group_metrics::run(api.metrics.clone(), stop()));

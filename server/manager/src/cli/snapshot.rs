@@ -13,7 +13,7 @@ use krakend_cli::{
     stdio::StdioTempFile,
     tables::table,
 };
-use krakend_domain::{ActiveSecretRecord, Digest, RIGHTS_LEVEL};
+use krakend_domain::{ActiveSecretRecord, Digest};
 use krakend_raft::{
     ADMIN_TOKEN_FILE, BackupContents, RestoreOptions, StatisticsChoice, decrypt_backup, read_backup,
 };
@@ -201,7 +201,7 @@ pub async fn restore(args: &RestoreArgs, output: OutputFormat) -> anyhow::Result
 /// The token is random, because whoever was an admin may have the group secret. A state without
 /// reviews gets none, because nothing could end the suspension.
 fn new_admin_token(ring: Option<&SecretRing>, feature_level: u32) -> Option<String> {
-    if feature_level < RIGHTS_LEVEL {
+    if feature_level < krakend_domain::OLDEST_LEVEL {
         return None;
     }
     let bytes: [u8; 32] = rand::random();

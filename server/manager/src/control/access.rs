@@ -6,13 +6,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use krakend_domain::{ACCESS_LEVEL, AccessChange, ClusterState, Command, FleetName, GatewayKind};
+use krakend_domain::{AccessChange, ClusterState, Command, FleetName, GatewayKind};
 use krakend_raft::ProposeError;
 use tokio::sync::RwLockWriteGuard;
 
 use crate::{
     clock,
-    nodes::{NodeServiceContext, access_command, expire_confirmations, unenforced_features},
+    nodes::{NodeServiceContext, access_command, expire_confirmations, has_unenforced_features},
     propose::{PROPOSE_TIMEOUT, propose},
 };
 
@@ -30,9 +30,6 @@ pub async fn maintain_access(context: Arc<NodeServiceContext>) -> anyhow::Result
         }
         let view = context.group.stale();
         expire_confirmations(&context, &view.state, clock::group_time_ms(&view.state));
-        if view.state.meta().feature_level < ACCESS_LEVEL {
-            continue;
-        }
         let mut commands = Vec::new();
         if context.group.leadership().borrow().is_me {
             commands = plan_edition_rules(&context, &view.state, &mut needing).await;
@@ -112,7 +109,7 @@ async fn plan_edition_rules(
         let serving = state.version(fleet, state.serving_version(fleet));
         if let Some(serving) = serving.filter(|it| needing.get(fleet) != Some(&it.generation)) {
             needing.remove(fleet);
-            if !unenforced_features(context, serving).await.is_empty() {
+            if has_unenforced_features(context, serving).await {
                 needing.insert(fleet.clone(), serving.generation);
             }
         }

@@ -7,8 +7,7 @@ use std::{
 
 use krakend_alerting::{ActiveAlarm, IncidentTracker, truncate_for_storage};
 use krakend_domain::{
-    ALARM_EVENT_LEVEL, AlarmEventKey, AlarmEventTracker, ClusterState, Command, INCIDENT_LEVEL,
-    IncidentStatus, IncidentSubject,
+    AlarmEventKey, AlarmEventTracker, ClusterState, Command, IncidentStatus, IncidentSubject,
 };
 use krakend_raft::{GroupHandle, MemberStatus};
 use tokio_util::sync::CancellationToken;
@@ -56,7 +55,7 @@ pub async fn record_incidents(
             () = stop.cancelled() => return Ok(()),
         }
         let view = group.stale();
-        if view.leader != Some(me) || view.state.meta().feature_level < ALARM_EVENT_LEVEL {
+        if view.leader != Some(me) {
             continue;
         }
         current.take_if(|it| it.term != view.term);
@@ -96,10 +95,8 @@ impl TermTrackers {
         let mut commands =
             self.events
                 .plan(state, &raised, self.started.elapsed().as_millis() as u64);
-        if state.meta().feature_level >= INCIDENT_LEVEL {
-            let now = clock::group_time_ms(state);
-            commands.extend(self.incidents.plan(state, &report.into_problems(), now));
-        }
+        let now = clock::group_time_ms(state);
+        commands.extend(self.incidents.plan(state, &report.into_problems(), now));
         commands
     }
 }

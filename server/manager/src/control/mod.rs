@@ -26,8 +26,7 @@ use std::{
 
 use futures::future::join_all;
 use krakend_domain::{
-    Command, ConditionPlanner, ManagerRecord, NodeLifeCycleTimeouts, RELEASED_LEVEL, TokenRecord,
-    plan_life_cycle,
+    Command, ConditionPlanner, ManagerRecord, NodeLifeCycleTimeouts, TokenRecord, plan_life_cycle,
 };
 use krakend_gossip::{ClusterHint, GossipHandle, LeaderHint};
 use krakend_raft::{GroupHandle, LeadershipStatus, ProposeError, supported_level};
@@ -140,7 +139,7 @@ fn log_leader_change(
 
 async fn run_leader_term(control: &Arc<ControlLoopContext>, term: u64, seeds: &mut GossipSeeder) {
     let me = control.group.identity().manager_id;
-    let mut bootstrapped = begin_term(control, term).await;
+    begin_term(control, term).await;
     let mut observer = NodeObserver::new(Instant::now());
     let mut conditions = ConditionPlanner::default();
     let term_start = Instant::now();
@@ -172,8 +171,11 @@ async fn run_leader_term(control: &Arc<ControlLoopContext>, term: u64, seeds: &m
             }
             continue;
         }
-        if bootstrapped || view.state.is_forming() {
-            bootstrapped = !raise_feature_level(control, bootstrapped).await;
+        if view.state.is_below_oldest_level() {
+            // The term's first entries have failed. Any proposal makes the group raise its level.
+            tokio::time::sleep(LOOP_INTERVAL).await;
+            begin_term(control, term).await;
+            continue;
         }
         control
             .gossip
@@ -253,10 +255,9 @@ async fn propose_step(control: &ControlLoopContext, term: u64, command: Command)
     }
 }
 
-/// Proposes the first entries of a term. Returns whether this manager has just bootstrapped the group.
-async fn begin_term(control: &ControlLoopContext, term: u64) -> bool {
+/// Proposes the first entries of a term.
+async fn begin_term(control: &ControlLoopContext, term: u64) {
     let me = control.group.identity();
-    let mut bootstrapped = false;
     if control.group.stale().state.meta().group_id.is_none() {
         let group_id = control.group.group_id().unwrap_or_default();
         let mut token = first_token(control.trust.ring().in_use(), group_id);
@@ -267,7 +268,6 @@ async fn begin_term(control: &ControlLoopContext, term: u64) -> bool {
         };
         match propose(&control.group, bootstrap).await {
             Ok(_) => {
-                bootstrapped = true;
                 // Register now, so that the first leader appears by name in the event trail.
                 let _ = propose(&control.group, register_command(control)).await;
             }
@@ -284,26 +284,6 @@ async fn begin_term(control: &ControlLoopContext, term: u64) -> bool {
         Err(error) => tracing::warn!("the new term {term} could not be written: {error}"),
     }
     let _ = propose(&control.group, register_command(control)).await;
-    bootstrapped
-}
-
-/// Completes group formation by setting the feature level. A newly bootstrapped group has no older release to downgrade to, so it
-/// starts at the highest supported level. Any other group gets the level that every release supports. Returns `true` when done.
-async fn raise_feature_level(control: &ControlLoopContext, bootstrapped: bool) -> bool {
-    let raise = |level| {
-        let by = control.settings.name.clone();
-        propose(&control.group, Command::RaiseFeatureLevel { level, by })
-    };
-    if bootstrapped && raise(supported_level()).await.is_ok() {
-        return true;
-    }
-    // The highest level is rejected until every voter has responded. The first release's level does not wait for any voter.
-    if control.group.inspect(|state| state.is_forming())
-        && let Err(error) = raise(RELEASED_LEVEL).await
-    {
-        tracing::debug!("the group is not raised to its first level, trying again: {error}");
-    }
-    !bootstrapped
 }
 
 fn first_token(keys: &DerivedSecretKeys, group_id: uuid::Uuid) -> TokenRecord {

@@ -8,6 +8,7 @@ mod body;
 mod handlers;
 mod metrics;
 mod middleware;
+mod oldest_level;
 mod openapi;
 mod page;
 mod path;

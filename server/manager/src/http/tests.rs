@@ -226,7 +226,12 @@ async fn a_quarantined_manager_feeds_no_streams_and_no_blocking_reads() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_ticket_continues_a_browser_session_without_extending_it() {
     let manager = TestManager::start().await;
-    let has_trail = || manager.api.group.inspect(|state| !state.is_forming());
+    let has_trail = || {
+        manager
+            .api
+            .group
+            .inspect(|state| !state.is_below_oldest_level())
+    };
     wait_until("an audit trail", has_trail).await;
     let id = Uuid::from_u128(7);
     let create = Command::CreateToken(TokenRecord {
@@ -282,7 +287,7 @@ async fn a_ticket_continues_a_browser_session_without_extending_it() {
 async fn an_expired_a_revoked_and_an_unknown_token_are_told_apart() {
     let manager = TestManager::start().await;
     let api = &manager.api;
-    let has_trail = || api.group.inspect(|state| !state.is_forming());
+    let has_trail = || api.group.inspect(|state| !state.is_below_oldest_level());
     wait_until("an audit trail", has_trail).await;
     let text = |id: Uuid| {
         api.trust
@@ -330,7 +335,12 @@ async fn an_expired_a_revoked_and_an_unknown_token_are_told_apart() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn signing_out_ends_the_session_with_its_streams_and_tickets_and_no_other() {
     let manager = TestManager::start().await;
-    let has_trail = || manager.api.group.inspect(|state| !state.is_forming());
+    let has_trail = || {
+        manager
+            .api
+            .group
+            .inspect(|state| !state.is_below_oldest_level())
+    };
     wait_until("an audit trail", has_trail).await;
     let token = manager.token.clone();
     let [mine, other] = [manager.sign_in(&token).await, manager.sign_in(&token).await];

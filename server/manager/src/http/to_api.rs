@@ -157,7 +157,10 @@ fn node(api: &ApiContext, state: &ClusterState, node: &NodeRecord) -> api::Node 
         version: node.version.clone(),
         joined_at: rfc3339(node.joined_ms),
         labels: state.labels(node.id).cloned().unwrap_or_default(),
-        capabilities: state.capabilities(node),
+        capabilities: state
+            .node_profile(node.id)
+            .map(|profile| Vec::from_iter(profile.capabilities.clone()))
+            .unwrap_or_default(),
         ephemeral: state.is_ephemeral(node.id),
         overrides: state
             .node_profile(node.id)

@@ -154,9 +154,6 @@ pub async fn audit_action(
     subject: String,
     after: Option<String>,
 ) -> Result<(), ApiError> {
-    if !caller.audited {
-        return Ok(());
-    }
     let command = Command::RecordAction {
         action: action.into(),
         subject: subject.clone(),
@@ -168,11 +165,8 @@ pub async fn audit_action(
         .map(drop)
 }
 
-/// Wraps the command so that it is recorded in the audit trail, if the group has one.
+/// Wraps the command so that it is recorded in the audit trail.
 pub fn with_audit(caller: &ApiCaller, command: Command) -> Command {
-    if !caller.audited {
-        return command;
-    }
     Command::Audited {
         actor: caller.audit_actor(),
         command: Box::new(command),

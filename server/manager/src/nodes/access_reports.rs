@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
 use krakend_domain::{
-    AccessChange, AccessCommand, AccessList, CATALOG_LEVEL, ClusterState, Command, FleetName,
-    HOUR_MS, MAX_ACCESS_BATCH, Millis, NodeId, NodeState,
+    AccessChange, AccessCommand, AccessList, ClusterState, Command, FleetName, HOUR_MS,
+    MAX_ACCESS_BATCH, Millis, NodeId, NodeState,
 };
 use krakend_proto::node as wire;
 use parking_lot::{Mutex, MutexGuard};
@@ -138,7 +138,7 @@ impl AccessReports {
             let days = reports
                 .usage
                 .take_days(|slot| state.usage_slot_bytes(fleet, slot));
-            if !days.is_empty() && state.meta().feature_level >= CATALOG_LEVEL {
+            if !days.is_empty() {
                 add(AccessChange::RecordDailyUsage(days));
             }
         }

@@ -1,7 +1,7 @@
 //! Sends a node the changes of its fleet's API keys and revocations. They precede every version in a session, so a new node has
 //! them before it serves.
 
-use krakend_domain::{ACCESS_LEVEL, FleetName};
+use krakend_domain::FleetName;
 use krakend_proto::{node as wire, node::manager_message::Message as OutgoingMessage};
 use tonic::Status;
 
@@ -43,7 +43,7 @@ impl AccessSender {
             return Ok(());
         };
         let current = context.group.inspect(|state| {
-            let meta = Some(state.meta()).filter(|it| it.feature_level >= ACCESS_LEVEL)?;
+            let meta = state.meta();
             let forbids = !state.allows_community_edition(&self.fleet);
             Some((
                 meta.group_id?,

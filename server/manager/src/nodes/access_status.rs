@@ -3,10 +3,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use krakend_api as api;
-use krakend_domain::{ClusterState, FleetName, NodeCapability, NodeRecord, NodeState};
+use krakend_domain::{FleetName, NodeRecord, NodeState};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::NodeServiceContext;
+use super::refused_nodes::is_too_old;
 use crate::relay::{self, NodeRequestError, RelayRequest, RelayResponse, decode_error};
 
 const RELAY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -66,7 +67,7 @@ fn status(
         .nodes_of(fleet)
         .filter(|it| it.state != NodeState::Removed);
     let mut nodes: Vec<_> = seated
-        .map(|it| (it.id, it.name.clone(), pending_reason(&state, it)))
+        .map(|it| (it.id, it.name.clone(), pending_reason(it)))
         .collect();
     for (id, name) in context.sessions.waiters_of(fleet) {
         nodes.retain(|it| it.0 != id);
@@ -112,12 +113,10 @@ fn status(
     }
 }
 
-fn pending_reason(state: &ClusterState, node: &NodeRecord) -> api::AccessPendingReason {
+fn pending_reason(node: &NodeRecord) -> api::AccessPendingReason {
     match node.state {
         NodeState::Down | NodeState::Removed => api::AccessPendingReason::Down,
-        _ if !state.has_capability(node, NodeCapability::ApiKeys) => {
-            api::AccessPendingReason::Outdated
-        }
+        _ if is_too_old(&node.version) => api::AccessPendingReason::Outdated,
         NodeState::Unreachable => api::AccessPendingReason::Unreachable,
         NodeState::Active => api::AccessPendingReason::NotSavedYet,
     }

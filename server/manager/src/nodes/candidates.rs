@@ -236,11 +236,7 @@ fn capable_nodes(
     let state = context.group.stale().state;
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for node in state.nodes_of(fleet) {
-        let checks = context
-            .sessions
-            .info(node.id)
-            .is_some_and(|it| it.checks_documents);
-        if node.gateway == GatewayKind::Krakend && checks {
+        if node.gateway == GatewayKind::Krakend && context.sessions.info(node.id).is_some() {
             groups
                 .entry(SyntaxVersion::from_release(&node.gateway_version))
                 .or_default()

@@ -2,7 +2,6 @@
 //! only once.
 
 use std::{
-    collections::BTreeSet,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -33,15 +32,17 @@ pub enum UnpackError {
 pub struct UnpackedDocument {
     pub body: Bytes,
     pub sha256: Digest,
-    required: Arc<OnceCell<BTreeSet<NodeCapability>>>,
+    required: Arc<OnceCell<Vec<NodeCapability>>>,
 }
 
 impl UnpackedDocument {
     /// The capabilities that the document requires. Computed once, and only if some node lacks a capability.
-    pub async fn required_capabilities(&self) -> BTreeSet<NodeCapability> {
+    pub async fn required_capabilities(&self) -> Vec<NodeCapability> {
         let required = self.required.get_or_init(|| async {
             let body = self.body.clone();
-            let required = tokio::task::spawn_blocking(move || required_capabilities(&body));
+            let required = tokio::task::spawn_blocking(move || {
+                required_capabilities(&body, NodeCapability::ALL)
+            });
             required
                 .await
                 .unwrap_or_else(|_| NodeCapability::ALL.into())

@@ -26,14 +26,15 @@ pub(super) async fn download(
     let digest = krakend_proto::digest_from("digest", &request.digest)
         .map_err(|error| Status::invalid_argument(error.to_string()))?;
     let body = match candidates::download(context, identity.node_id, &digest) {
-        Some(candidate) if request.accepts_zstd => compress(candidate).await?,
-        Some(candidate) => candidate,
-        None => stored_body(context, identity, digest, request.accepts_zstd).await?,
+        Some(candidate) => compress(candidate).await?,
+        None => stored_body(context, identity, digest).await?,
     };
-    let is_zstd = request.accepts_zstd;
     let chunks = (0..body.len()).step_by(CHUNK_BYTES).map(move |offset| {
         let data = body.slice(offset..body.len().min(offset + CHUNK_BYTES));
-        Ok(wire::DocumentChunk { data, is_zstd })
+        Ok(wire::DocumentChunk {
+            data,
+            is_zstd: true,
+        })
     });
     Ok(futures::stream::iter(chunks).boxed())
 }
@@ -48,14 +49,12 @@ async fn compress(body: Bytes) -> Result<Bytes, Status> {
     Ok(compressed?.into())
 }
 
-/// The state has every body compressed, so only nodes of earlier releases need it unpacked.
+/// The state has every body compressed.
 async fn stored_body(
     context: &NodeServiceContext,
     identity: &AuthenticatedNode,
     digest: Digest,
-    accepts_zstd: bool,
 ) -> Result<Bytes, Status> {
-    let documents = &context.sessions.rollouts.documents;
     // A node without a seat has no record.
     let fleet = context
         .group
@@ -66,13 +65,7 @@ async fn stored_body(
         .group
         .inspect(|state| state.file(&fleet, &digest).cloned())
     {
-        if accepts_zstd {
-            return Ok(file.body);
-        }
-        let unpacked = documents.file(digest, &file).await;
-        let unpacked =
-            unpacked.map_err(|error| Status::data_loss(format!("file {digest}: {error}")))?;
-        return Ok(unpacked.body);
+        return Ok(file.body);
     }
     let version = find_in_state(context, LOOKUP_TIMEOUT, |state| {
         state.version_by_digest(&fleet, &digest).cloned()
@@ -84,11 +77,5 @@ async fn stored_body(
         let text = format!("the document of version {} was dropped", version.number);
         return Err(Status::not_found(text));
     }
-    if accepts_zstd {
-        return Ok(version.body.clone());
-    }
-    let unpacked = documents.get(&version).await;
-    let unpacked = unpacked
-        .map_err(|error| Status::data_loss(format!("version {}: {error}", version.number)))?;
-    Ok(unpacked.body)
+    Ok(version.body.clone())
 }

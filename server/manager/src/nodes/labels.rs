@@ -1,6 +1,6 @@
 //! Records the labels that are configured in a node's settings.
 
-use krakend_domain::{Command, NodeId, NodeLabels, ROLLOUT_LEVEL, is_label_key};
+use krakend_domain::{Command, NodeId, NodeLabels, is_label_key};
 use krakend_proto::node::Hello;
 
 use super::{NodeServiceContext, session::sanitize};
@@ -18,13 +18,11 @@ pub fn from_hello(hello: &Hello) -> NodeLabels {
     labels.into_iter().take(MAX_LABELS).collect()
 }
 
-/// Proposes the labels unless they are already stored. Called with each heartbeat, because the feature level may have been raised
-/// meanwhile.
+/// Proposes the labels unless they are already stored. Called with each heartbeat, so that a failed proposal is repeated.
 pub async fn record(context: &NodeServiceContext, node_id: NodeId, labels: &NodeLabels) {
     let is_due = context.group.inspect(|state| {
         let stored = state.labels(node_id);
-        state.meta().feature_level >= ROLLOUT_LEVEL
-            && stored.map_or(!labels.is_empty(), |stored| stored != labels)
+        stored.map_or(!labels.is_empty(), |stored| stored != labels)
     });
     if !is_due {
         return;

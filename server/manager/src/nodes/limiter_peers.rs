@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
-use krakend_domain::{ACCESS_LEVEL, ClusterState, FleetName, NodeId, NodeState, WatchTopic};
+use krakend_domain::{ClusterState, FleetName, NodeId, NodeState, WatchTopic};
 use krakend_proto::node as wire;
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
@@ -68,10 +68,7 @@ impl LimiterPeerSender {
         state: &ClusterState,
         fleet: &FleetName,
     ) -> Option<wire::LimiterPeers> {
-        let group_id = state
-            .meta()
-            .group_id
-            .filter(|_| state.meta().feature_level >= ACCESS_LEVEL)?;
+        let group_id = state.meta().group_id?;
         let current = cache.get(state, fleet);
         let previous = self.sent.replace(current.clone());
         if previous

@@ -17,12 +17,12 @@ mod lease;
 mod limited_clients;
 mod limiter_peers;
 mod live_statistics;
-mod missing_fleets;
 mod node_relay;
 mod operations;
 mod orders;
 mod pending_usage;
 mod profiles;
+mod refused_nodes;
 mod registration;
 mod rejections;
 mod removed_endpoints;
@@ -71,7 +71,7 @@ pub use access_reports::{access_command, expire_confirmations};
 pub use access_status::{AccessQuery, handle_relayed_query as handle_access_query, query_access};
 pub use candidates::{check_with_krakend, handle_relayed_check as handle_candidate_check};
 pub use node_relay::install_relay_handler;
-pub use orders::{PrepareError, prepare, unenforced_features};
+pub use orders::{PrepareError, has_unenforced_features, prepare};
 pub use rejections::RejectionReporter;
 pub use request_search::{
     FleetSearch, FleetSearchResult, SampleOrigin, handle_relayed_search as handle_request_search,
@@ -139,7 +139,7 @@ async fn expire_samples(sessions: Arc<SessionRegistry>) {
     }
 }
 
-/// Builds a heartbeat message. It includes the feature level, which nodes of the first release need.
+/// Builds a heartbeat message. Nodes of 0.4.0 read its feature level.
 fn heartbeat(context: &NodeServiceContext) -> wire::Heartbeat {
     wire::Heartbeat {
         ready: true,

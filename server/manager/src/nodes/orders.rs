@@ -1,6 +1,6 @@
 //! Converts a node's order to its wire format, and checks whether the node can follow it.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use krakend_domain::{
     ClusterState, FleetName, GatewayKind, NodeAssignment, NodeCapability, NodeId, Rollout,
@@ -11,11 +11,10 @@ use krakend_redact::without_secrets;
 
 use super::{
     NodeServiceContext, document_cache::UnpackError, rpc::call_as_leader,
-    session::MAX_REFUSAL_CHARS, session_registry::ReportedNodeStatus,
+    session::MAX_REFUSAL_CHARS,
 };
+use crate::publishing::unenforced_on_community_edition;
 use crate::relay::NodeRequestError;
-
-const UPGRADE_ADVICE: &str = "its version of krakend-node cannot do this: upgrade it";
 
 /// A node's order, together with the version record needed to send it.
 #[derive(Clone, Debug)]
@@ -25,17 +24,14 @@ pub struct ResolvedOrder {
     /// The version whose bytes the node downloads: the newest with the ordered digest. Its whitespace may differ from the ordered
     /// version's.
     source: Option<Arc<VersionRecord>>,
-    is_bundle: bool,
-    /// Whether the node runs KrakenD CE, and its fleet may not serve API keys or shared limits on that.
-    is_on_forbidden_edition: bool,
+    missing_capabilities: Vec<NodeCapability>,
 }
 
 impl ResolvedOrder {
     pub fn for_node(state: &ClusterState, node_id: NodeId) -> Option<Self> {
         let node = state.node(node_id)?;
         Some(Self {
-            is_on_forbidden_edition: node.runs_community_edition()
-                && !state.allows_community_edition(&node.fleet),
+            missing_capabilities: state.missing_capabilities(node_id),
             ..Self::new(state, &node.fleet, state.order(node))
         })
     }
@@ -45,8 +41,7 @@ impl ResolvedOrder {
         let source = version.and_then(|it| state.version_by_digest(fleet, &it.digest));
         Self {
             epoch: state.meta().epoch,
-            is_bundle: state.files_of(fleet, order.version).is_some(),
-            is_on_forbidden_edition: false,
+            missing_capabilities: Vec::new(),
             order,
             source: source.cloned(),
         }
@@ -58,12 +53,11 @@ impl ResolvedOrder {
         (self.epoch, self.order.generation, source)
     }
 
-    /// Builds a refusal on behalf of a node that cannot serve the version. That node is not sent the order: it could serve a
-    /// bundle without its files, or pass long namespace names to a KrakenD that ignores them.
+    /// Builds a refusal on behalf of a node that cannot serve the version. That node is not sent the order: it could serve it
+    /// without a protection.
     pub async fn refusal_if_unsupported(
         &self,
         context: &NodeServiceContext,
-        session: &ReportedNodeStatus,
     ) -> Option<wire::Acknowledgement> {
         let source = self.source.as_ref()?;
         Some(wire::Acknowledgement {
@@ -72,42 +66,22 @@ impl ResolvedOrder {
             number: self.order.version,
             digest: source.digest.0.to_vec().into(),
             rendered_digest: Default::default(),
-            refusal: self.unsupported_reason(context, session).await?,
+            refusal: self.unsupported_reason(context).await?,
         })
     }
 
     /// The reason why the node's release cannot serve the version, if it cannot.
-    async fn unsupported_reason(
-        &self,
-        context: &NodeServiceContext,
-        session: &ReportedNodeStatus,
-    ) -> Option<String> {
-        if self.is_bundle && !session.prepares {
-            return Some(format!("the version is a bundle, and {UPGRADE_ADVICE}"));
-        }
-        let announced = session.capabilities;
-        if announced.iter().all(Option::is_some) {
+    async fn unsupported_reason(&self, context: &NodeServiceContext) -> Option<String> {
+        if self.missing_capabilities.is_empty() {
             return None;
         }
-        // Embedded-only capabilities are skipped, because the embedded gateway itself refuses features that it lacks. A
-        // node with the capability refuses KrakenD CE by itself. Protections that no KrakenD has are unknown
-        // to an older node, which would serve without them on either gateway.
         let documents = &context.sessions.rollouts.documents;
-        let required = documents
-            .get(self.source.as_ref()?)
-            .await
-            .ok()?
-            .required_capabilities()
-            .await;
-        let mut required = required.into_iter().filter(|it| {
-            !it.is_embedded_only()
-                || (self.is_on_forbidden_edition && it.is_ignored_by_community_edition())
-                || it.is_ignored_by_krakend()
-        });
-        let missing = required.find(|it| !announced.contains(&Some(*it)))?;
+        let document = documents.get(self.source.as_ref()?).await.ok()?;
+        let mut required = document.required_capabilities().await.into_iter();
+        let missing = required.find(|capability| self.missing_capabilities.contains(capability))?;
         Some(format!(
-            "the version uses {}, and {UPGRADE_ADVICE}",
-            missing.description()
+            "the version uses {}, which its krakend-node does not have: upgrade it",
+            missing.namespace
         ))
     }
 
@@ -138,17 +112,16 @@ impl ResolvedOrder {
     }
 }
 
-/// The features of a version that KrakenD CE ignores.
-pub async fn unenforced_features(
+/// Whether a version may have features that KrakenD CE ignores.
+pub async fn has_unenforced_features(
     context: &NodeServiceContext,
     version: &VersionRecord,
-) -> BTreeSet<NodeCapability> {
+) -> bool {
     let Ok(document) = context.sessions.rollouts.documents.get(version).await else {
-        return BTreeSet::new();
+        return false;
     };
-    let mut features = document.required_capabilities().await;
-    features.retain(|it| it.is_ignored_by_community_edition());
-    features
+    let find = move || unenforced_on_community_edition(&document.body).len();
+    tokio::task::spawn_blocking(find).await.ok() != Some(0)
 }
 
 /// A transient failure to prepare a node for a rollout.
@@ -172,16 +145,8 @@ pub async fn prepare(
     rollout: &Rollout,
     node_id: NodeId,
 ) -> Result<Option<String>, PrepareError> {
-    let session = context
-        .sessions
-        .info(node_id)
-        .ok_or(PrepareError::NoSession)?;
-    if !session.prepares {
-        let is_bundle =
-            |state: &ClusterState| state.files_of(&rollout.fleet, rollout.version).is_some();
-        let is_unsupported =
-            rollout.change != RolloutChange::Version || context.group.inspect(is_bundle);
-        return Ok(is_unsupported.then(|| UPGRADE_ADVICE.into()));
+    if context.sessions.info(node_id).is_none() {
+        return Err(PrepareError::NoSession);
     }
     let order = NodeAssignment {
         version: rollout.version,
@@ -191,9 +156,11 @@ pub async fn prepare(
         },
         ..NodeAssignment::default()
     };
-    let resolved =
-        (context.group).inspect(|state| ResolvedOrder::new(state, &rollout.fleet, order));
-    if let Some(reason) = resolved.unsupported_reason(context, &session).await {
+    let resolved = context.group.inspect(|state| ResolvedOrder {
+        missing_capabilities: state.missing_capabilities(node_id),
+        ..ResolvedOrder::new(state, &rollout.fleet, order)
+    });
+    if let Some(reason) = resolved.unsupported_reason(context).await {
         return Ok(Some(reason));
     }
     let order = Some(resolved.to_wire(context).await?);

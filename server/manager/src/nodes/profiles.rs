@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use krakend_domain::{
     CertificateValidity, Command, EjectedHost, LimiterStatus, MAX_EJECTED_HOSTS, NodeId,
-    NodeProfile, PROFILE_LEVEL,
+    NodeProfile,
 };
 use krakend_gateway::StaleName;
 use krakend_proto::node::{self as wire, Heartbeat, Hello};
@@ -92,12 +92,11 @@ pub fn clock_offset_ms(heartbeat: &Heartbeat) -> i64 {
     offset_ms.unwrap_or(i64::MAX)
 }
 
-/// Proposes the profile unless it is stored. Called with each heartbeat, because the feature level may be raised meanwhile.
+/// Proposes the profile unless it is stored.
 pub async fn record(context: &NodeServiceContext, node_id: NodeId, profile: &NodeProfile) {
     let is_due = context.group.inspect(|state| {
         let stored = state.node_profile(node_id);
-        state.meta().feature_level >= PROFILE_LEVEL
-            && stored.map_or(*profile != NodeProfile::default(), |it| it != profile)
+        stored.map_or(*profile != NodeProfile::default(), |it| it != profile)
     });
     if !is_due {
         return;

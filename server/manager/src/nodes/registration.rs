@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use krakend_domain::{
     ClusterState, Command, CommandError, CommandOutput, FleetName, GatewayKind, Millis, NodeId,
-    NodeRecord, NodeRegistration, NodeState, PROFILE_LEVEL,
+    NodeRecord, NodeRegistration, NodeState,
 };
 use krakend_proto::{node as wire, node::manager_message::Message as OutgoingMessage, uuid_from};
 use krakend_raft::ProposeError;
@@ -85,13 +85,9 @@ pub async fn register(
     }
     let name = registration.name.clone();
     address_change::log(&state, &registration);
-    let command = if state.meta().feature_level >= PROFILE_LEVEL {
-        Command::RegisterNodeWith {
-            registration,
-            profile: profiles::from_hello(hello),
-        }
-    } else {
-        Command::RegisterNode(registration)
+    let command = Command::RegisterNodeWith {
+        registration,
+        profile: profiles::from_hello(hello),
     };
     let deadline = Instant::now() + COMMIT_TIMEOUT;
     match context

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use krakend_domain::{Command, PROFILE_LEVEL, plural};
+use krakend_domain::{Command, plural};
 use parking_lot::Mutex;
 use tonic::{Code, Status};
 
@@ -75,11 +75,7 @@ pub(super) async fn report(context: &NodeServiceContext, peer: Option<IpAddr>, r
         );
     }
     tracing::warn!("{message}");
-    if context
-        .group
-        .inspect(|state| state.meta().feature_level >= PROFILE_LEVEL)
-        && let Err(error) =
-            propose(&context.group, Command::ReportRefusedEnrollment { message }).await
+    if let Err(error) = propose(&context.group, Command::ReportRefusedEnrollment { message }).await
     {
         tracing::debug!("a refused enrolment was not recorded: {error}");
     }

@@ -153,7 +153,7 @@ pub(super) async fn wait_for_seat(
             _ = nodes.changed() => {}
             _ = license.changed() => {}
             // Like any node, a waiting node needs the current CAs and a current certificate to follow a rollback.
-            Ok(()) = ring.changed(), if offer.is_supported() => {
+            Ok(()) = ring.changed() => {
                 let mut trust = trust_message(context, &identity.certificate);
                 trust.spread_ms = trust.spread_ms.min(MAX_RENEWAL_SPREAD_MS);
                 send_message(out, OutgoingMessage::Trust(trust)).await?;

@@ -20,7 +20,6 @@ pub(super) struct ServingVersionSender {
     fleet: FleetName,
     /// It outlasts the wait for a seat, if the node gets one.
     pub access: AccessSender,
-    is_supported: bool,
     /// The version that the node serves, or was sent in this session.
     version: Option<(u64, Digest)>,
     /// Epoch and generation of that version's order.
@@ -39,18 +38,12 @@ impl ServingVersionSender {
             access: AccessSender::new(fleet.clone(), hello),
             node_id,
             fleet,
-            is_supported: hello.takes_serving,
             version: applied.and_then(acknowledged_version),
             known_order: applied.map_or((0, 0), |it| (it.epoch, it.generation)),
             applied: applied.and_then(acknowledged_version),
             refusal: None,
             knows_fleet_is_empty: false,
         }
-    }
-
-    /// Whether the node acts on messages while it has no seat. Nodes of release 0.1 do not announce this.
-    pub fn is_supported(&self) -> bool {
-        self.is_supported
     }
 
     pub fn record_acknowledgement(&mut self, ack: &wire::Acknowledgement) {
@@ -160,7 +153,7 @@ impl ServingVersionSender {
                 is_completed && (is_other || is_newer)
             }
         };
-        (self.is_supported && is_due).then_some(order)
+        is_due.then_some(order)
     }
 }
 
@@ -190,7 +183,6 @@ mod tests {
     /// The sender for a node without a record that serves the fleet's serving version.
     fn up_to_date_waiter(state: &ClusterState) -> ServingVersionSender {
         let hello = wire::Hello {
-            takes_serving: true,
             applied: Some(serving_acknowledgement(state)),
             ..wire::Hello::default()
         };
@@ -235,7 +227,6 @@ mod tests {
         group.publish(RolloutOptions::default());
         let is_due = |applied| {
             let hello = wire::Hello {
-                takes_serving: true,
                 applied,
                 ..wire::Hello::default()
             };

@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use futures::{StreamExt, TryStreamExt, stream::BoxStream};
-use krakend_domain::{NodeCapability, NodeId, NodeLabels, NodeProfile, WatchTopic};
+use krakend_domain::{ClusterState, NodeId, NodeLabels, NodeProfile, WatchTopic};
 use krakend_proto::{
     node as wire,
     node::{manager_message::Message as OutgoingMessage, node_message::Message as IncomingMessage},
@@ -102,6 +102,15 @@ async fn run_session(
     }
     let (node_id, fleet) = (identity.node_id, identity.fleet.clone());
     let hello = receive_hello(&mut messages).await?;
+    if context.group.inspect(ClusterState::is_below_oldest_level) {
+        return Err(Status::unavailable("the group is not ready yet"));
+    }
+    let outdated = &context.sessions.outdated_nodes;
+    if let Some(refusal) =
+        outdated.refuse_if_too_old(node_id, &fleet, &hello, std::time::Instant::now())
+    {
+        return send_message(out, OutgoingMessage::Refused(refusal)).await;
+    }
     let mut offer = ServingVersionSender::new(node_id, fleet.clone(), &hello);
     if !has_leader {
         offer.start_without_leader(context, out).await?;
@@ -144,13 +153,9 @@ async fn run_session(
     let profile = profiles::from_hello(&hello);
     let info = ReportedNodeStatus {
         ready: hello.ready,
-        checks_documents: hello.checks_documents,
-        prepares: hello.prepares,
         foreign_epoch: context
             .group
             .inspect(|state| crate::epoch::foreign_epoch(state, &hello)),
-        capabilities: NodeCapability::ALL
-            .map(|it| profile.capabilities.contains(it.name()).then_some(it)),
     };
     let (guard, requests) = context.sessions.register(node_id, info, cancel.clone());
     guard.set_node_clock(hello.sent_ms);

@@ -7,9 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use krakend_domain::{
-    ClusterState, NodeCapability, NodeId, NodeObservation, NodeRecord, SessionObservation,
-};
+use krakend_domain::{ClusterState, NodeId, NodeObservation, NodeRecord, SessionObservation};
 use krakend_gateway::StaleName;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
@@ -22,7 +20,7 @@ use super::{
     duplicate_id::SESSION_TIME_SLICE,
     limiter_peers::LimiterPeerCache,
     live_statistics::LiveStatistics,
-    missing_fleets::MissingFleets,
+    refused_nodes::RefusedNodes,
     removed_endpoints::RemovedEndpointsCache,
     request_queue::{NodeRequestQueue, QueuedNodeRequest},
     rollouts::SharedRolloutState,
@@ -55,7 +53,8 @@ pub struct SessionRegistry {
     pub(super) sample_archives: SampleArchives,
     /// The statistics that the nodes have reported in the last few minutes.
     pub live_statistics: LiveStatistics,
-    pub missing_fleets: MissingFleets,
+    pub missing_fleets: RefusedNodes,
+    pub outdated_nodes: RefusedNodes,
     pub rollouts: SharedRolloutState,
     pub access: AccessReports,
     pub(super) limiter_peers: LimiterPeerCache,
@@ -160,24 +159,16 @@ struct SessionEntry {
     request_sender: mpsc::Sender<QueuedNodeRequest>,
 }
 
-/// The status and capabilities that a node last reported.
+/// The status that a node last reported.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReportedNodeStatus {
     pub ready: bool,
-    /// Whether the node's gateway can check an unpublished document.
-    pub checks_documents: bool,
-    /// Whether the node supports prepare requests, and orders to restart or to change its gateway.
-    pub prepares: bool,
     /// The epoch of the node's lease from another group, if that makes the node reject this group's leases.
     pub foreign_epoch: Option<u64>,
-    /// The entries of [`NodeCapability::ALL`] that the node announced.
-    pub capabilities: [Option<NodeCapability>; NodeCapability::ALL.len()],
 }
 
 /// Removes its session from the registry when dropped, unless a newer session has replaced it.
 pub struct SessionGuard<'a> {
-    /// The values from the node's hello. Unlike [`SessionRegistry::info`], they stay available while the node is silent.
-    pub announced: ReportedNodeStatus,
     sessions: &'a SessionRegistry,
     node_id: NodeId,
     number: u64,
@@ -273,7 +264,6 @@ impl SessionRegistry {
         };
         live.insert(node_id, entry);
         let guard = SessionGuard {
-            announced: info,
             sessions: self,
             node_id,
             number,

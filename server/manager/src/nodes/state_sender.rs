@@ -97,7 +97,7 @@ impl StateSender {
         }
         self.access.send_changes(context, out).await?;
         self.send_fleet_lists(context, out).await?;
-        self.send_order(context, guard, out).await
+        self.send_order(context, out).await
     }
 
     async fn send_trust(
@@ -147,7 +147,6 @@ impl StateSender {
     async fn send_order(
         &mut self,
         context: &NodeServiceContext,
-        guard: &SessionGuard<'_>,
         out: &SessionSender,
     ) -> Result<(), Status> {
         let node_id = self.node_id;
@@ -158,7 +157,7 @@ impl StateSender {
             return Ok(());
         };
         self.sent_order = Some(order.key());
-        let refusal = order.refusal_if_unsupported(context, &guard.announced);
+        let refusal = order.refusal_if_unsupported(context);
         if let Some(refusal) = refusal.await {
             return acknowledge(context, node_id, refusal).await;
         }

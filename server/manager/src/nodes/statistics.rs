@@ -6,8 +6,7 @@ use std::{
 };
 
 use krakend_domain::{
-    BUDGET_LEVEL, Command, CommandOutput, CompactSample, LiveSample, NodeId, ReportedSample,
-    SampleStreamId, USAGE_LEVEL,
+    Command, CommandOutput, CompactSample, LiveSample, NodeId, ReportedSample, SampleStreamId,
 };
 use krakend_proto::{
     StatisticsAssembler, decode_inputs, decode_served_sample, node as wire,
@@ -111,9 +110,8 @@ async fn record_inputs(
     node_id: NodeId,
     batch: &wire::StatisticsBatch,
 ) {
-    let level = context.group.inspect(|state| state.meta().feature_level);
     let reports = decode_inputs(&batch.inputs);
-    if level < USAGE_LEVEL || reports.is_empty() {
+    if reports.is_empty() {
         return;
     }
     if let Err(error) = propose(&context.group, Command::RecordInputs { node_id, reports }).await {
@@ -149,21 +147,12 @@ async fn record(
     }
     let stream = SampleStreamId(stream);
     let live: Vec<LiveSample> = samples.iter().map(LiveSample::from_sample).collect();
-    let level = context.group.inspect(|state| state.meta().feature_level);
-    let command = if level >= BUDGET_LEVEL {
-        let samples = samples.into_iter().zip(&live);
-        let samples = samples.map(|(sample, live)| CompactSample::new(&sample, live));
-        Command::RecordSamples {
-            node_id,
-            stream,
-            samples: samples.collect(),
-        }
-    } else {
-        Command::RecordStatistics {
-            node_id,
-            stream,
-            samples,
-        }
+    let samples = samples.into_iter().zip(&live);
+    let samples = samples.map(|(sample, live)| CompactSample::new(&sample, live));
+    let command = Command::RecordSamples {
+        node_id,
+        stream,
+        samples: samples.collect(),
     };
     let upload = SampleUpload {
         node_id,

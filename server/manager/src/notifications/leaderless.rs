@@ -14,8 +14,8 @@ use krakend_alerting::{
     ActiveAlarm, AlarmKind, NotificationEvent, PendingNotification, is_routed_to, silence_of,
 };
 use krakend_domain::{
-    ClusterState, Command, INCIDENT_LEVEL, Incident, IncidentCommand, IncidentObservation,
-    MINUTE_MS, Millis, NotificationFormat,
+    ClusterState, Command, Incident, IncidentCommand, IncidentObservation, MINUTE_MS, Millis,
+    NotificationFormat,
 };
 use krakend_gossip::{MemberRole, MemberState};
 use krakend_raft::StateView;
@@ -92,7 +92,6 @@ impl LeaderlessReporter {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 let view = self.control.group.stale();
                 match view.leader {
-                    _ if view.state.meta().feature_level < INCIDENT_LEVEL => {}
                     Some(_) if view.staleness_ms < REPORT_DELAY.as_millis() as u64 => {
                         self.assume_lost_report(&view);
                         self.record_end(&view.state).await

@@ -2,7 +2,7 @@
 
 use krakend_api::DestinationRequest;
 use krakend_domain::{
-    ALERTING_LEVEL, AlertingCommand, ClusterState, Command, DestinationConfig, DestinationRouting,
+    AlertingCommand, ClusterState, Command, DestinationConfig, DestinationRouting,
     NotificationCommand, NotificationFormat,
 };
 
@@ -40,7 +40,6 @@ pub fn destination_command(
         {
             stored.is_grouped
         }
-        (None, _) if state.meta().feature_level < ALERTING_LEVEL => implied.is_grouped,
         (None, _) => can_group,
     };
     let routing = DestinationRouting {

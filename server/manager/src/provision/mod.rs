@@ -10,8 +10,8 @@ use std::{
 };
 
 use krakend_domain::{
-    ClusterState, Command, IDENTITY_LEVEL, IdentityCommand, LicenseRecord, NewToken, TokenRecord,
-    TokenRole, TokenScope,
+    ClusterState, Command, IdentityCommand, LicenseRecord, NewToken, TokenRecord, TokenRole,
+    TokenScope,
 };
 use parking_lot::RwLock;
 use tokio_util::sync::CancellationToken;
@@ -117,7 +117,7 @@ pub async fn run(
             read_at = Instant::now();
         }
         let view = group.stale();
-        if view.leader != Some(group.identity().manager_id) || view.state.is_forming() {
+        if view.leader != Some(group.identity().manager_id) {
             tried_license = None;
             provisioner.set_license_error(None);
             continue;
@@ -187,21 +187,15 @@ fn plan(state: &ClusterState, inputs: &ProvisionInputs) -> Vec<Command> {
                 fleets: vec![fleet.clone()],
                 ..TokenScope::default()
             };
-            commands.push(
-                // Managers of 0.4.0 hide other fleets only from a token that has details.
-                if state.meta().feature_level >= IDENTITY_LEVEL {
-                    let token = NewToken {
-                        record,
-                        scope,
-                        is_isolated: true,
-                        grant: None,
-                        teams: Default::default(),
-                    };
-                    Command::Identity(Box::new(IdentityCommand::CreateToken(token)))
-                } else {
-                    Command::CreateScopedToken { record, scope }
-                },
-            );
+            // Managers of 0.4.0 hide other fleets only from a token that has details.
+            let command = IdentityCommand::CreateToken(NewToken {
+                record,
+                scope,
+                is_isolated: true,
+                grant: None,
+                teams: Default::default(),
+            });
+            commands.push(Command::Identity(Box::new(command)));
         }
     }
     let replaced = state.tokens().filter(|token| {

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use krakend_domain::{RELEASED_LEVEL, SAFE_DEFAULTS_LEVEL};
+use krakend_domain::SAFE_DEFAULTS_LEVEL;
 use serde::Deserialize;
 
 use super::{PartialSettings, SettingsError};
@@ -40,7 +40,8 @@ pub enum PlainHttpPolicy {
 
 impl HttpsSettings {
     pub fn plain_http_policy(&self, feature_level: u32) -> PlainHttpPolicy {
-        let is_upgraded = (RELEASED_LEVEL..SAFE_DEFAULTS_LEVEL).contains(&feature_level);
+        // A new group has level 0 or 1.
+        let is_upgraded = (2..SAFE_DEFAULTS_LEVEL).contains(&feature_level);
         match self {
             Self::Off => PlainHttpPolicy::Serve,
             Self::Unset if is_upgraded => PlainHttpPolicy::ServeUntilRaise,

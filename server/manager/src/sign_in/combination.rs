@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use krakend_domain::{ClusterState, Grant, GrantSet, RIGHTS_LEVEL, SignInRule, TokenOrigin};
+use krakend_domain::{ClusterState, Grant, GrantSet, SignInRule, TokenOrigin};
 
 const MAX_NAMED_RULES: usize = 20;
 
@@ -12,18 +12,15 @@ pub type NamedRule<'r> = (&'r String, &'r SignInRule);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RuleMode {
     Combined,
-    /// Of the rules with one released role or grant, only the highest count.
+    /// Of the rules with one released role or grant, only the highest count. A token records all
+    /// matching rules, so that an admin can see who would gain.
     Highest,
-    /// Like `Highest`, but a token records all matching rules, so that an admin can see who would gain.
-    HighestWithPreview,
 }
 
 impl RuleMode {
     pub fn of(state: &ClusterState) -> Self {
         if state.combines_rules() {
             Self::Combined
-        } else if state.meta().feature_level >= RIGHTS_LEVEL {
-            Self::HighestWithPreview
         } else {
             Self::Highest
         }

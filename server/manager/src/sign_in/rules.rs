@@ -150,11 +150,6 @@ pub fn admit<'r>(
         None => (String::clone(rule_name), WORKLOAD_TTL),
     };
     let ttl_of = |rule: &SignInRule| rule.ttl_s.map_or(default_ttl, Duration::from_secs);
-    let recorded = if mode == RuleMode::Highest {
-        &counted
-    } else {
-        &matching
-    };
     Ok(Admission {
         name,
         identity: Identity::Account {
@@ -167,7 +162,7 @@ pub fn admit<'r>(
             .map(|(_, rule)| ttl_of(rule))
             .min()
             .unwrap_or(default_ttl),
-        rules: recorded
+        rules: matching
             .iter()
             .map(|(name, _)| String::clone(name))
             .collect(),

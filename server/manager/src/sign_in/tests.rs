@@ -275,7 +275,7 @@ fn no_rule_takes_rights_away_once_they_add_up_and_the_preview_names_who_gains() 
         admitted(RuleMode::Combined).grants.to_string(),
         format!("viewer in all fleets; {highest}")
     );
-    let upgraded = admitted(RuleMode::HighestWithPreview);
+    let upgraded = admitted(RuleMode::Highest);
     assert_eq!(upgraded.grants.to_string(), highest);
     assert_eq!(upgraded.rules, ["orders", "staff", "staging"]);
 

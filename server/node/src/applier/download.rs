@@ -43,23 +43,15 @@ pub async fn document(
     let max_bytes = version.size_bytes.min(MAX_DOCUMENT_BYTES) as usize;
     let mut chunks = with_timeout(manager.download(request)).await?.into_inner();
     let mut document = Vec::new();
-    // Managers of earlier releases do not compress.
-    let mut is_compressed = false;
     while let Some(chunk) = with_timeout(chunks.message()).await? {
         // Compression makes a short or random document a little longer.
         if document.len() + chunk.data.len() > zstd::zstd_safe::compress_bound(max_bytes) {
             return Err(DownloadError::TooLong);
         }
         document.extend_from_slice(&chunk.data);
-        is_compressed = chunk.is_zstd;
     }
-    if is_compressed {
-        document =
-            zstd::bulk::decompress(&document, max_bytes).map_err(DownloadError::Decompression)?;
-    }
-    if document.len() > max_bytes {
-        return Err(DownloadError::TooLong);
-    }
+    let document =
+        zstd::bulk::decompress(&document, max_bytes).map_err(DownloadError::Decompression)?;
     let actual_digest: [u8; 32] = Sha256::digest(&document).into();
     if actual_digest != version.body_sha256.0 {
         return Err(DownloadError::Digest);

@@ -9,7 +9,6 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::{FutureExt, TryStreamExt};
-use krakend_domain::ACCESS_LEVEL;
 use krakend_proto::node::manager_message::Message as Inbound;
 use krakend_proto::node::node_message::Message as Outbound;
 use krakend_proto::node::question::Question as OperationRequest;
@@ -196,9 +195,7 @@ impl ManagerSession<'_> {
                 state.awaits_seat = state.term.is_none();
                 self.node.spool.set_seatless(state.awaits_seat);
                 state.upload_delay_ms = heartbeat.upload_delay_ms;
-                if heartbeat.feature_level >= ACCESS_LEVEL {
-                    self.node.access.record_manager_contact();
-                }
+                self.node.access.record_manager_contact();
             }
             Inbound::Drain(drain) => self.node.operations.apply_drain(&drain),
             Inbound::Question(request) => self.reply(request, state),
@@ -256,7 +253,6 @@ impl ManagerSession<'_> {
 
     fn handle_welcome(&mut self, welcome: &wire::Welcome, state: &mut SessionState) {
         (state.term, state.confirmed_access) = (Some(welcome.term), None);
-        state.accepts_statistics_parts = welcome.accepts_statistics_parts;
         state.counts_sample_usage = welcome.counts_sample_usage;
         self.node.spool.set_seatless(false);
         self.node.spool.inputs.lock().begin_session();
@@ -329,7 +325,7 @@ impl ManagerSession<'_> {
                 timeout.as_secs()
             )));
         }
-        // Managers of older releases grant a lease only at registration.
+        // A new session gets a lease at once.
         let session_ms = state.started.elapsed().as_millis() as u64;
         let is_overdue = self.node.lease.is_renewal_overdue(session_ms);
         if state.term.is_some() && is_overdue && !self.is_leaving() {
@@ -386,9 +382,6 @@ impl ManagerSession<'_> {
             stream: batch.stream.as_bytes().to_vec().into(),
             samples: batch.samples.into_iter().map(Into::into).collect(),
         };
-        if !state.accepts_statistics_parts {
-            return state.send(Outbound::Statistics(batch));
-        }
         let mut messages = batch.into_messages().into_iter();
         messages.try_for_each(|message| state.send(message))
     }

@@ -34,7 +34,6 @@ pub(super) struct SessionState {
     pub(super) in_flight: Option<(Uuid, u64)>,
     /// From the leader's latest heartbeat.
     pub(super) upload_delay_ms: u32,
-    pub(super) accepts_statistics_parts: bool,
     pub(super) counts_sample_usage: bool,
     /// The usage in the batch in flight, if the leader is of release 0.4 and does not read it there.
     pub(super) unread_usage: Vec<wire::ApiKeyUsage>,
@@ -69,7 +68,6 @@ impl SessionState {
             leader_to_probe: None,
             in_flight: None,
             upload_delay_ms: 0,
-            accepts_statistics_parts: false,
             counts_sample_usage: false,
             unread_usage: Vec::new(),
             renewing: None,

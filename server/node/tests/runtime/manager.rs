@@ -68,8 +68,8 @@ impl NodeService for MockManager {
         let document = documents.get(&request.get_ref().digest[..]).cloned();
         let data = document.ok_or_else(|| Status::not_found("no such version"))?;
         let chunk = wire::DocumentChunk {
-            data: data.into(),
-            is_zstd: false,
+            data: zstd::bulk::compress(&data, 1)?.into(),
+            is_zstd: true,
         };
         Ok(Response::new(tokio_stream::once(Ok(chunk))))
     }

@@ -56,8 +56,6 @@ pub(super) struct VoterConnections {
     connections: Mutex<HashMap<(rt::RuntimeId, MemberId), VoterConnection>>,
     by_votes: AtomicU64,
     by_heartbeats: AtomicU64,
-    /// Voters that run an earlier release without the `Confirm` RPC. A voter is removed once it has been upgraded.
-    unsupported: UnsupportedVoters,
 }
 
 /// The `Confirm` stream to one voter.
@@ -71,8 +69,6 @@ struct VoterConnection {
 }
 
 type PendingConfirmations = Arc<Mutex<VecDeque<mpsc::Sender<VoterConfirmation>>>>;
-
-type UnsupportedVoters = Arc<Mutex<BTreeSet<MemberId>>>;
 
 /// A voter's id, and whether its vote still allows this manager to be the leader.
 type VoterConfirmation = (MemberId, bool);
@@ -187,10 +183,6 @@ impl GroupInner {
             .collect();
         let mut connections = self.voter_connections.connections.lock();
         connections.retain(|(_, id), _| voters.contains(id));
-        self.voter_connections
-            .unsupported
-            .lock()
-            .retain(|id| voters.contains(id));
         for voter in voters {
             let Some(connection) = self.connection(&mut connections, *voter) else {
                 continue;
@@ -241,19 +233,12 @@ impl GroupInner {
         let handshake = envelope(self.local.handshake(Some((voter, member.store_id))), &()).ok()?;
         envelopes.try_send(handshake).ok()?;
         let pending = PendingConfirmations::default();
-        let (waiters, unsupported) = (pending.clone(), self.voter_connections.unsupported.clone());
+        let waiters = pending.clone();
         rt::spawn(async move {
             let mut client = ManagerPeerClient::new(channel);
             let opening = client.confirm(ReceiverStream::new(outgoing));
-            match rt::timeout(CONNECT_TIMEOUT, opening).await {
-                Ok(Ok(replies)) => {
-                    unsupported.lock().remove(&voter);
-                    dispatch_replies(voter, replies.into_inner(), &waiters).await;
-                }
-                Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => {
-                    unsupported.lock().insert(voter);
-                }
-                Ok(Err(_)) | Err(_) => {}
+            if let Ok(Ok(replies)) = rt::timeout(CONNECT_TIMEOUT, opening).await {
+                dispatch_replies(voter, replies.into_inner(), &waiters).await;
             }
             // Release the waiting callers, because no more responses can arrive.
             waiters.lock().clear();
@@ -286,11 +271,6 @@ async fn dispatch_replies(
 }
 
 impl VoterConnections {
-    /// Whether a voter lacks the `Confirm` RPC, in which case reads may have to rely on heartbeats.
-    pub(super) fn has_unsupported_voter(&self) -> bool {
-        !self.unsupported.lock().is_empty()
-    }
-
     pub(super) fn count(&self, by_votes: bool) {
         let counter = if by_votes {
             &self.by_votes
@@ -307,6 +287,3 @@ impl VoterConnections {
         }
     }
 }
-
-#[cfg(test)]
-mod tests;

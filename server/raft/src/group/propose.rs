@@ -118,6 +118,12 @@ impl GroupInner {
         if !self.is_leader() {
             return ProposeAttemptOutcome::NotLeader;
         }
+        if let Some(raise) = self.required_raise(command).await {
+            match Box::pin(self.propose_local(&raise, deadline)).await {
+                ProposeAttemptOutcome::Done(Ok(_)) => {}
+                failed => return failed,
+            }
+        }
         match self.check_caller(command, deadline).await {
             Ok(()) => {}
             Err(error) if is_retryable(&error) => return ProposeAttemptOutcome::Retryable(error),

@@ -226,14 +226,10 @@ impl GroupInner {
     }
 
     /// Verifies the result of a heartbeat round against the voters' current votes, so that reads do not depend on how openraft
-    /// matches responses to messages: after a process pause, an old response may be waiting in the socket. Heartbeats alone are
-    /// trusted only if a voter lacks the `Confirm` RPC.
+    /// matches responses to messages: after a process pause, an old response may be waiting in the socket.
     async fn verify_by_votes(&self, index: u64, timeout: Duration) -> ReadIndexOutcome {
         match self.confirm_leadership(timeout).await {
             LeadershipVerdict::Confirmed => ReadIndexOutcome::Index(index),
-            LeadershipVerdict::Unknown if self.voter_connections.has_unsupported_voter() => {
-                ReadIndexOutcome::Index(index)
-            }
             LeadershipVerdict::Deposed => ReadIndexOutcome::NotLeader,
             LeadershipVerdict::Unknown => {
                 ReadIndexOutcome::Failed("too few voters said that it still leads".into())

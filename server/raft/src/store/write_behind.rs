@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use krakend_domain::{BUDGET_LEVEL, ClusterState, RecordKey};
+use krakend_domain::{ClusterState, RecordKey};
 use krakend_storage::{LoadedRecord, StateStore, StateStoreError};
 use parking_lot::Mutex;
 
@@ -253,7 +253,7 @@ fn write(store: &StateStore, batch: AppliedState) -> Result<u64, StateStoreError
         ..
     } = batch.unwritten;
     let state = batch.state;
-    if state.meta().feature_level >= BUDGET_LEVEL {
+    if state.meta().feature_level >= krakend_domain::OLDEST_LEVEL {
         store.split_large_records();
     }
     let keys = keys.into_sorted();

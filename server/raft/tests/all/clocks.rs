@@ -7,7 +7,7 @@ use std::{
 };
 
 use crate::support::*;
-use krakend_domain::{ClockVerdict, Command, FEATURE_LEVEL, MAX_JUMP_MS, RELEASED_LEVEL};
+use krakend_domain::{ClockVerdict, Command, FEATURE_LEVEL, MAX_JUMP_MS};
 use krakend_raft::{ProposeError, SnapshotSettings};
 
 const YEAR_MS: i64 = 365 * 86_400_000;
@@ -94,16 +94,7 @@ async fn a_group_of_one_has_nobody_to_compare_with_and_holds_the_jump() {
     let state = handle.linearizable(test_deadline()).await.unwrap().state;
     assert_eq!(state.clock_hold(), Some(&hold));
     let by = "admin".to_owned();
-    // A newer command is rejected until the group's feature level is raised.
     let confirm = || Command::ConfirmClock { by: "admin".into() };
-    let early = handle
-        .propose(confirm(), test_deadline())
-        .await
-        .unwrap_err();
-    assert!(
-        matches!(early, ProposeError::FeatureLevel { needs: 10, is: 1 }),
-        "{early}"
-    );
     let raise = |level| raise_level(level);
     let too_high = handle
         .propose(raise(99), test_deadline())
@@ -113,12 +104,6 @@ async fn a_group_of_one_has_nobody_to_compare_with_and_holds_the_jump() {
         matches!(too_high, ProposeError::NotSupported { .. }),
         "{too_high}"
     );
-    let unreleased = handle.propose(raise(9), test_deadline()).await.unwrap_err();
-    assert!(
-        matches!(unreleased, ProposeError::FeatureLevel { needs: 10, is: 1 }),
-        "{unreleased}"
-    );
-    propose(&handle, raise(RELEASED_LEVEL)).await;
     propose(&handle, confirm()).await;
     assert!(handle.stale().state.clock_hold().is_none());
     manager.ahead_ms.store(0, Ordering::Relaxed);
@@ -129,8 +114,8 @@ async fn a_group_of_one_has_nobody_to_compare_with_and_holds_the_jump() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_feature_level_after_the_first_release_is_raised_when_every_voter_is_known_to_support_it()
-{
+async fn a_feature_level_after_the_previous_release_is_raised_when_every_voter_is_known_to_support_it()
+ {
     let mut managers = start_group(3, SnapshotSettings::default()).await;
     let leader = wait_for_leader(&managers).await;
     let handle = managers[leader].handle();
@@ -154,7 +139,12 @@ async fn a_feature_level_after_the_first_release_is_raised_when_every_voter_is_k
         matches!(error, ProposeError::NotSupported { .. }),
         "{error}"
     );
-    propose(&other, raise(RELEASED_LEVEL)).await;
+    propose(&other, Command::Tick).await;
+    let view = other.linearizable(test_deadline()).await.unwrap();
+    assert_eq!(
+        view.state.meta().feature_level,
+        krakend_domain::OLDEST_LEVEL
+    );
     managers[stopped].start().await;
     let raised = async {
         while other

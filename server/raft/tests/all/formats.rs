@@ -18,7 +18,8 @@ use crate::offline::{differing_kinds, records};
 use crate::support::*;
 use krakend_domain::{
     ClusterState, Command, CommandError, EventKind, FEATURE_LEVEL, FleetName, GatewayKind,
-    GossipKeyId, NodeId, NodeState, RELEASED_LEVEL, RecordKey, SeatStatus, SecretId,
+    GossipKeyId, NodeCondition, NodeConditionKind, NodeConditions, NodeId, NodeState, OLDEST_LEVEL,
+    RecordKey, SeatStatus, SecretId,
 };
 use krakend_raft::{ManagerIdentity, ProposeError, StatisticsChoice, inspect_data_dir, recover};
 
@@ -69,6 +70,9 @@ fn assert_fixture_state(state: &ClusterState) {
     assert_tokens_and_audit(state);
     assert_nodes(state);
     assert_lifecycles(state);
+}
+
+fn assert_kinds_of_its_level(state: &ClusterState) {
     let found = kinds(state);
     for name in fixture_commands::kinds_at_level(state.meta().feature_level) {
         let is_covered = found.contains(name) || KINDS_NOT_IN_FIXTURES.contains(&name);
@@ -182,7 +186,10 @@ async fn every_data_directory_of_earlier_versions_opens() {
         assert!(stored.contains(&id), "{name}: it keeps its id");
         let view = handle.linearizable(test_deadline()).await.unwrap();
         assert_fixture_state(&view.state);
+        assert_kinds_of_its_level(&view.state);
         propose(&handle, write(7)).await;
+        let level = handle.stale().state.meta().feature_level;
+        assert_eq!(level, OLDEST_LEVEL, "{name}: raised by its first write");
         manager.crash().await;
         // Check again without the applied state, which forces a rebuild from the snapshot and log.
         fs::remove_dir_all(manager.data_dir().join("state")).unwrap();
@@ -228,46 +235,39 @@ async fn a_group_that_was_left_while_it_formed_goes_on_with_its_statistics() {
     copy_dir(&fixture("forming"), &manager.data_dir());
     let handle = manager.start().await;
     let state = handle.linearizable(test_deadline()).await.unwrap().state;
-    assert!(state.is_forming());
+    assert_eq!(state.meta().feature_level, 1);
     let found = kinds(&state);
     assert!(found.contains(minute) && !found.contains(window));
-    propose(&handle, raise_level(RELEASED_LEVEL)).await;
     propose(&handle, Command::Tick).await;
     let found = kinds(&handle.stale().state);
     assert!(found.contains(window) && !found.contains(minute));
     manager.crash().await;
 }
 
-/// An operator who upgrades all managers without raising the feature level can still downgrade, because the group stores only
-/// records that the older version knows.
+/// An operator who upgrades all managers without raising the feature level can still downgrade.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_that_is_held_at_its_level_stores_nothing_that_came_later() {
-    for (name, level, newer_steps) in [
-        ("data-7", RELEASED_LEVEL, fixture_commands::level_11_steps()),
-        ("data-8", 11, fixture_commands::level_12_steps()),
-        ("data-9", 12, fixture_commands::level_13_steps()),
-        ("data-10", 13, fixture_commands::level_14_steps()),
-    ] {
-        let mut manager = TestManager::new().await;
-        copy_dir(&fixture(name), &manager.data_dir());
-        let handle = manager.start().await;
-        let state = handle.linearizable(test_deadline()).await.unwrap().state;
-        assert_eq!(state.meta().feature_level, level);
-        for step in newer_steps {
-            let command = step(&handle.stale().state, 0);
-            let result = handle.propose(command, test_deadline()).await;
-            let rejected = matches!(
-                result,
-                Err(ProposeError::FeatureLevel { needs, is }) if needs == level + 1 && is == level
-            );
-            assert!(rejected, "{result:?}");
-        }
-        let known = fixture_commands::kinds_at_level(level);
-        for kind in kinds(&handle.stale().state) {
-            assert!(known.contains(&kind), "a record of the kind {kind}");
-        }
-        manager.shutdown().await;
-    }
+async fn a_group_at_the_previous_release_s_level_stores_nothing_that_came_later() {
+    let mut manager = TestManager::new().await;
+    copy_dir(&fixture("data-11"), &manager.data_dir());
+    let handle = manager.start().await;
+    let condition = NodeCondition {
+        since_ms: 0,
+        error: String::new(),
+    };
+    let mut conditions = NodeConditions::default();
+    conditions
+        .raised
+        .insert(NodeConditionKind::ClockOff, condition);
+    let command = Command::SetNodeConditions(vec![(NodeId(NODES[0]), conditions)]);
+    let result = handle.propose(command, test_deadline()).await;
+    assert!(
+        matches!(
+            result,
+            Err(ProposeError::FeatureLevel { needs: 15, is: 14 })
+        ),
+        "{result:?}"
+    );
+    manager.shutdown().await;
 }
 
 /// A binary may start before its state has reached the unsupported level. It must then stop instead of applying the entries that
@@ -277,7 +277,7 @@ async fn a_group_that_is_held_at_its_level_stores_nothing_that_came_later() {
 async fn a_program_applies_nothing_of_a_level_that_it_does_not_know() {
     for (level, expected) in [
         (FEATURE_LEVEL + 1, "start a newer version"),
-        (RELEASED_LEVEL - 1, "start the first release"),
+        (9, "start the first release"),
     ] {
         let mut manager = TestManager::new().await;
         copy_dir(&fixture("forming"), &manager.data_dir());
@@ -315,11 +315,7 @@ async fn a_data_directory_of_a_newer_level_is_named_and_left_unchanged() {
     copy_dir(&fixture("data-9"), &dir);
     let handle = manager.start().await;
     propose(&handle, Command::Tick).await;
-    assert_eq!(
-        handle.identity().feature_level,
-        None,
-        "0.2.0 still opens it"
-    );
+    assert_eq!(handle.identity().feature_level, Some(OLDEST_LEVEL));
     propose(&handle, raise_level(FEATURE_LEVEL)).await;
     manager.shutdown().await;
     let mut identity = ManagerIdentity::load(&dir).unwrap().unwrap();

@@ -1,4 +1,6 @@
-//! Tests the migration of stored statistics to feature level 13, on real files.
+//! Tests the migration of stored statistics from feature level 12, on real files.
+
+#![cfg(debug_assertions)]
 
 use std::time::Duration;
 
@@ -49,19 +51,25 @@ async fn upgrade_with_history(manager: &mut TestManager) -> GroupHandle {
     let handle = manager.start().await;
     handle.form(&[], 1).await.unwrap();
     propose(&handle, bootstrap(handle.group_id().unwrap())).await;
-    propose(&handle, raise_level(12)).await;
-    propose(&handle, register_node(1)).await;
+    // No leader proposes at that level.
+    handle.corrupt_state(raise_level(12));
+    handle.corrupt_state(register_node(1));
     for hours_ago in 1..=HOURS {
         let command = Command::RecordStatistics {
             node_id: node_id(1),
             stream: SampleStreamId(Uuid::nil()),
             samples: vec![large_sample(hours_ago)],
         };
-        propose(&handle, command).await;
+        handle.corrupt_state(command);
     }
+    handle.snapshot().await.unwrap();
+    wait_until("a snapshot is written", || {
+        handle.status().snapshot.is_some()
+    })
+    .await;
     manager.shutdown().await;
     let handle = manager.start().await;
-    propose(&handle, Command::Tick).await;
+    handle.linearizable(test_deadline()).await.unwrap();
     handle
 }
 
@@ -85,7 +93,6 @@ async fn finish_migration(handle: &GroupHandle) -> u64 {
 async fn a_state_that_has_shrunk_gets_a_new_snapshot() {
     let mut manager = TestManager::new().await;
     let handle = upgrade_with_history(&mut manager).await;
-    propose(&handle, raise_level(13)).await;
     let index = finish_migration(&handle).await;
     let is_replaced = || handle.status().snapshot >= Some(index);
     wait_until("a snapshot has the smaller state", is_replaced).await;
@@ -110,7 +117,6 @@ async fn a_migration_survives_a_full_disk_and_a_crash() {
         alarms.iter().any(|alarm| alarm.kind == AlarmKind::DiskLow)
     })
     .await;
-    propose(&handle, raise_level(13)).await;
     propose(&handle, Command::Tick).await;
     assert!(handle.stale().state.has_windows_to_close());
     manager.crash().await;

@@ -85,10 +85,8 @@ impl SimulatedFleet {
             version: String::new(),
             lease_until_ms: FOREVER_MS,
         };
-        let capabilities =
-            krakend_domain::NodeCapability::ALL.map(|capability| capability.name().into());
         let profile = NodeProfile {
-            capabilities: capabilities.into(),
+            capabilities: krakend_domain::NodeCapability::announced().collect(),
             ..NodeProfile::default()
         };
         self.group.must(Command::RegisterNodeWith {

@@ -39,7 +39,7 @@ pub struct Group {
 }
 
 impl Group {
-    pub fn bootstrap(&mut self, level: u32) {
+    pub fn bootstrap(&mut self) {
         self.now = START_MS;
         let by = String::from("admin");
         let license = LicenseRecord {
@@ -60,6 +60,7 @@ impl Group {
             group_id: Uuid::from_u128(1),
             first_token: token(Actor::Admin),
         });
+        let level = krakend_domain::FEATURE_LEVEL;
         self.must(Command::RaiseFeatureLevel { level, by });
         self.must(Command::InstallLicense(license));
         for actor in &Actor::ALL[1..] {
@@ -79,10 +80,6 @@ impl Group {
     }
 
     pub fn apply(&mut self, command: Command) -> Result<CommandOutput, CommandError> {
-        assert!(
-            command.needs_level() <= self.state().meta().feature_level.max(1),
-            "a leader would not propose {command:?}"
-        );
         self.index += 1;
         let entry = LogEntry {
             time_ms: self.now,

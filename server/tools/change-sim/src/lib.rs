@@ -15,4 +15,4 @@ mod step;
 
 pub use model::Promise;
 pub use planted::PlantedFault;
-pub use sequence::{Levels, RunResult, Sequence};
+pub use sequence::{RunResult, Sequence};

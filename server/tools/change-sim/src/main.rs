@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use clap::Parser;
-use krakend_change_sim::{Levels, PlantedFault, Promise, Sequence, recording};
+use krakend_change_sim::{PlantedFault, Promise, Sequence, recording};
 
 #[derive(Parser)]
 struct Args {
@@ -17,8 +17,6 @@ struct Args {
     /// The first seed. One seed alone is shrunk, and printed step by step
     #[arg(long)]
     seed: Option<u64>,
-    #[arg(long, default_value = "newest")]
-    levels: Levels,
     /// Plant this fault, to see the model find it
     #[arg(long)]
     planted: Option<PlantedFault>,
@@ -30,7 +28,6 @@ struct Args {
 #[derive(Default)]
 struct Tally {
     log_entries: u64,
-    cut_short: u64,
     /// For each broken promise, the seeds that break it.
     failures: BTreeMap<Promise, BTreeSet<u64>>,
 }
@@ -43,7 +40,7 @@ fn main() -> ExitCode {
     let count = args
         .seeds
         .unwrap_or(if args.seed.is_some() { 1 } else { 2_000 });
-    let generate = |seed| Sequence::generate(seed, args.levels, args.planted);
+    let generate = |seed| Sequence::generate(seed, args.planted);
     if let Some(file) = &args.record {
         let logs = Vec::from_iter((first..first + count).map(|seed| generate(seed).record()));
         std::fs::write(file, recording::encode(&logs)).expect("the file can be written");
@@ -59,15 +56,15 @@ fn main() -> ExitCode {
         let shrunk = generate(*seed).shrink(*promise);
         let detail = &shrunk.run().violations[promise];
         println!(
-            "\n{promise:?} is broken by {} seeds, such as {:?}. Seed {seed}, {shrunk}{detail}",
+            "\n{promise:?} is broken by {} seeds, such as {:?}. Seed {seed}:\n{shrunk}{detail}",
             seeds.len(),
             Vec::from_iter(seeds.iter().take(10))
         );
     }
     let failed = BTreeSet::from_iter(tally.failures.values().flatten()).len();
     println!(
-        "\n{count} sequences with {} log entries: {failed} failed, and {} ended at a fault of the released level before its raise",
-        tally.log_entries, tally.cut_short
+        "\n{count} sequences with {} log entries: {failed} failed",
+        tally.log_entries
     );
     ExitCode::from(u8::from(failed > 0))
 }
@@ -94,7 +91,6 @@ fn run_all(first: u64, count: u64, generate: impl Fn(u64) -> Sequence + Sync) ->
         let result = generate(seed).run();
         let mut tally = tally.lock().expect("no panic holds the lock");
         tally.log_entries += result.log_entries;
-        tally.cut_short += u64::from(result.is_cut_short);
         for promise in result.violations.into_keys() {
             tally.failures.entry(promise).or_default().insert(seed);
         }

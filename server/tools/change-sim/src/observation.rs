@@ -69,7 +69,7 @@ pub fn observe(
     }
 }
 
-/// A receipt from below the level of changes names only a version or a rollout.
+/// A receipt may name only a version or a rollout.
 fn change_of(state: &ClusterState, receipt: ChangeReceipt) -> Option<ChangeId> {
     let of_rollout = || {
         state

@@ -101,7 +101,6 @@ impl PromotionModel {
         if !has_traffic
             || matches!(model.policy, Policy::None | Policy::Default)
             || seen.ordered.is_empty()
-            || model.is_released
         {
             self.disturb(model);
         }

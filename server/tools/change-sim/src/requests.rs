@@ -5,7 +5,7 @@ use krakend_domain::{
     Command, CommandError, CommandOutput, ExpectedFinding, FailureAction, FindingKind, GatewayKind,
     PolicyViolation, Repetition, RolloutAction, RolloutOptions,
 };
-use krakend_publishing::{self as publishing, Draft, FleetComposer, PublishError, document};
+use krakend_publishing::{self as publishing, Draft, PublishError};
 
 use crate::content::Slot;
 use crate::fleet::fleet;
@@ -58,9 +58,6 @@ fn draft(state: &ClusterState, publication: Publication) -> Draft {
     if publication.if_changed {
         request.repetition = Repetition::IfChanged;
     }
-    if is_decided_by_client(state, publication) {
-        request.repetition = Repetition::Always;
-    }
     match publication.flag {
         Flag::None | Flag::Override => {}
         Flag::Now => request.options.urgent = Some("outage".into()),
@@ -82,37 +79,8 @@ fn draft(state: &ClusterState, publication: Publication) -> Draft {
     }
 }
 
-fn is_decided_by_client(state: &ClusterState, publication: Publication) -> bool {
-    !state.has_change_level() && publication.if_changed && publication.slot == Slot::Platform
-}
-
-/// The released command line's `--if-changed`, which compares with its token's last version.
-fn find_own_version(state: &ClusterState, draft: &Draft) -> Option<ChangeReceipt> {
-    let fleet = fleet();
-    let last = state.versions(&fleet).find(|version| {
-        version.author == draft.request.author && !state.is_rollback(&fleet, version.number)
-    })?;
-    let composer = FleetComposer::new(state, &fleet);
-    let composed = composer.with_teams(&draft.body, last.number).ok()?;
-    let digest = document::canonical_digest(&serde_json::from_slice(&composed.document).ok()?);
-    if digest.ok()? != last.digest {
-        return None;
-    }
-    Some(ChangeReceipt {
-        effect: ChangeEffect::Unchanged,
-        change: None,
-        version: Some((last.number, last.digest)),
-        rollout: None,
-    })
-}
-
 pub fn publish(group: &mut Group, publication: Publication) -> Response {
     let draft = draft(group.state(), publication);
-    if is_decided_by_client(group.state(), publication)
-        && let Some(receipt) = find_own_version(group.state(), &draft)
-    {
-        return Ok(receipt);
-    }
     let caller = Caller::new(group, Some(publication.actor), publication.overrides());
     Ok(complete(publishing::publish(&caller, &draft))?.change)
 }
@@ -137,7 +105,7 @@ pub fn restore(group: &mut Group, actor: Actor, version: u64) -> Response {
     Ok(complete(publishing::restore(&caller, &fleet(), &request, None))?.change)
 }
 
-/// Uses the rollout's released route where that is all that the receipt names.
+/// Uses the rollout's route where that is all that the receipt names.
 pub fn decide(group: &mut Group, actor: Actor, verdict: Verdict, receipt: ChangeReceipt) -> bool {
     let by = name(actor);
     let Some(id) = receipt.change else {
@@ -149,14 +117,14 @@ pub fn decide(group: &mut Group, actor: Actor, verdict: Verdict, receipt: Change
     };
     let command = match verdict {
         Verdict::Approve => ChangeCommand::Approve { id, by },
-        Verdict::Reject if group.state().has_change_level() => ChangeCommand::Reject {
+        Verdict::Reject => ChangeCommand::Reject {
             id,
             by,
             reason: "no".into(),
         },
-        Verdict::Reject | Verdict::Cancel => ChangeCommand::Cancel { id, by },
+        Verdict::Cancel => ChangeCommand::Cancel { id, by },
     };
-    let command = publishing::queue_command(group.state(), &fleet(), command).expect("a team's");
+    let command = command.in_fleet(&fleet());
     Caller::new(group, Some(actor), false)
         .send(None, command)
         .is_ok()
@@ -203,5 +171,5 @@ fn rollout_response(group: &mut Group, actor: Actor, command: Command) -> Respon
 /// The id with which the API names the change that an owner's serving part comes from.
 pub fn serving_change(state: &ClusterState, slot: Slot) -> Option<ChangeId> {
     let change = state.serving_change(&fleet(), &slot.owner())?;
-    state.has_change_level().then_some(change.id)
+    Some(change.id)
 }

@@ -13,20 +13,8 @@ use crate::step::{Step, StepGenerator};
 use crate::{PlantedFault, Promise};
 use runner::Runner;
 
-const RELEASED_LEVEL: u32 = 13;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Levels {
-    /// The newest feature level. Every fourth sequence begins at the released one, and raises it.
-    Newest,
-    Released,
-}
-
 #[derive(Clone, Debug)]
 pub struct Sequence {
-    first_level: u32,
-    /// Whether the faults of the released level end the sequence without counting.
-    excuses_released: bool,
     planted: Option<PlantedFault>,
     steps: Vec<Step>,
 }
@@ -36,29 +24,17 @@ pub struct RunResult {
     /// The first violation of each broken promise.
     pub violations: BTreeMap<Promise, String>,
     pub log_entries: u64,
-    /// Whether it ended at a fault of the released level, before that was raised.
-    pub is_cut_short: bool,
 }
 
 impl Sequence {
-    pub fn generate(seed: u64, levels: Levels, planted: Option<PlantedFault>) -> Self {
+    pub fn generate(seed: u64, planted: Option<PlantedFault>) -> Self {
         let mut generator = StepGenerator::new(seed);
         let mut steps = generator.preamble();
-        let raise_at = steps.len() + generator.random.random_range(0..16);
+        // The seeds that have found faults depend on this draw.
+        generator.random.random_range(0..16_usize);
         let length = generator.random.random_range(20..70);
         steps.extend((0..length).map(|_| generator.step()));
-        let mut first_level = RELEASED_LEVEL;
-        if levels == Levels::Newest && seed % 4 == 3 {
-            steps.insert(raise_at, Step::RaiseLevel);
-        } else if levels == Levels::Newest {
-            first_level = krakend_domain::FEATURE_LEVEL;
-        }
-        Self {
-            first_level,
-            excuses_released: levels == Levels::Newest,
-            planted,
-            steps,
-        }
+        Self { planted, steps }
     }
 
     fn runner(&self) -> Runner {
@@ -75,10 +51,9 @@ impl Sequence {
     }
 
     fn run_with(&self, mut runner: Runner) -> RunResult {
-        runner.bootstrap(self.first_level);
+        runner.bootstrap();
         let mut result = RunResult::default();
         for step in self.steps.iter().chain(&Runner::DRAIN) {
-            let is_released = runner.level() <= RELEASED_LEVEL;
             let taken = catch_unwind(AssertUnwindSafe(|| runner.take(*step)));
             let panicked = |_| {
                 require(false, Promise::NothingPanics, || {
@@ -89,14 +64,8 @@ impl Sequence {
                 continue;
             };
             let can_go_on = violation.promise.is_about_refusals();
-            if self.excuses_released && is_released {
-                result.is_cut_short = !can_go_on;
-            } else {
-                result
-                    .violations
-                    .entry(violation.promise)
-                    .or_insert(violation.detail);
-            }
+            let broken = result.violations.entry(violation.promise);
+            broken.or_insert(violation.detail);
             if !can_go_on {
                 break;
             }
@@ -108,7 +77,7 @@ impl Sequence {
     /// The whole log, whatever the model says of it.
     pub fn record(&self) -> Vec<LogItem> {
         let mut runner = self.runner().with_recording();
-        runner.bootstrap(self.first_level);
+        runner.bootstrap();
         for step in &self.steps {
             let _ = runner.take(*step);
         }
@@ -147,7 +116,6 @@ impl Sequence {
 
 impl fmt::Display for Sequence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "from feature level {}:", self.first_level)?;
         self.steps
             .iter()
             .try_for_each(|step| writeln!(f, "  {step:?}"))

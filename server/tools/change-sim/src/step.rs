@@ -4,9 +4,7 @@
 use std::collections::HashMap;
 use std::mem::{Discriminant, discriminant};
 
-use krakend_domain::{
-    CanarySelector, NodeCountOrPercent, RolloutAction, RolloutPolicy, SAFE_DEFAULTS_LEVEL,
-};
+use krakend_domain::{CanarySelector, NodeCountOrPercent, RolloutAction, RolloutPolicy};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 
 use crate::content::{Content, Slot};
@@ -47,7 +45,7 @@ pub struct Publication {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Policy {
     None,
-    /// No stored policy. Below the level that has a default, this stores [`Self::Canary`].
+    /// No stored policy.
     Default,
     Canary,
     CanaryWithApproval,
@@ -123,7 +121,6 @@ pub enum Step {
     Failover,
     Backup,
     RestoreBackup,
-    RaiseLevel,
 }
 
 impl Actor {
@@ -142,12 +139,10 @@ impl Actor {
 }
 
 impl Policy {
-    pub(crate) fn to_stored(self, level: u32) -> Option<RolloutPolicy> {
-        let has_default = level >= SAFE_DEFAULTS_LEVEL;
+    pub(crate) fn to_stored(self) -> Option<RolloutPolicy> {
         match self {
-            Self::None if has_default => Some(RolloutPolicy::opt_out()),
-            Self::None => None,
-            Self::Default if has_default => None,
+            Self::None => Some(RolloutPolicy::opt_out()),
+            Self::Default => None,
             _ => Some(RolloutPolicy {
                 canary: Some(CanarySelector::Size(NodeCountOrPercent::Nodes(1))),
                 verify_s: Some(60),

@@ -1,6 +1,6 @@
 //! A few sequences of `cargo xtask sim changes`.
 
-use krakend_change_sim::{Levels, PlantedFault, Promise, Sequence, recording};
+use krakend_change_sim::{PlantedFault, Promise, Sequence, recording};
 
 #[test]
 fn the_first_sequences_keep_every_promise() {
@@ -23,9 +23,7 @@ fn the_first_sequences_keep_every_promise() {
         3_778_092_679,
     ];
     for seed in (0..150).chain(regressions) {
-        let found = Sequence::generate(seed, Levels::Newest, None)
-            .run()
-            .violations;
+        let found = Sequence::generate(seed, None).run().violations;
         assert!(
             found.is_empty(),
             "`cargo xtask sim changes --seed {seed}`: {found:?}"
@@ -63,7 +61,7 @@ fn the_model_finds_each_planted_fault() {
         ),
     ] {
         let is_found = (0..500).any(|seed| {
-            let result = Sequence::generate(seed, Levels::Newest, Some(fault)).run();
+            let result = Sequence::generate(seed, Some(fault)).run();
             result.violations.contains_key(&promise)
         });
         assert!(is_found, "{fault:?} breaks {promise:?}");
@@ -71,35 +69,18 @@ fn the_model_finds_each_planted_fault() {
 }
 
 #[test]
-fn the_model_finds_the_faults_of_the_released_level() {
-    for (promise, seed) in [
-        (Promise::NothingReturnsUnasked, 8),
-        (Promise::ApprovalIsRequired, 4),
-        (Promise::NobodyApprovesOwnContent, 146),
-        (Promise::DeclarationsCanBeApproved, 0),
-        (Promise::ReviewBlocksNobody, 20),
-        (Promise::FreezeHoldsPipelines, 2263),
-        (Promise::OwnerCanUndo, 1),
-        (Promise::UndoIsExact, 100),
-        (Promise::UrgentFixGoesFirst, 1),
-        (Promise::FailedContentIsBarred, 22),
-        (Promise::RepeatedJobChangesNothing, 6),
-        (Promise::CheckPredictsPublish, 0),
-    ] {
-        let found = Sequence::generate(seed, Levels::Released, None)
-            .run()
-            .violations;
-        assert!(
-            found.contains_key(&promise),
-            "seed {seed}: {promise:?} is not in {found:?}"
-        );
-    }
-}
-
-#[test]
 fn a_failure_is_shrunk_to_a_few_steps() {
-    let sequence = Sequence::generate(100, Levels::Released, None);
-    assert!(sequence.step_count() > 25);
+    let fault = Some(PlantedFault::UndoRestoresTheWholeVersion);
+    let mut sequences = (0..500).map(|seed| Sequence::generate(seed, fault));
+    let sequence = sequences
+        .find(|sequence| {
+            sequence
+                .run()
+                .violations
+                .contains_key(&Promise::UndoIsExact)
+        })
+        .unwrap();
+    assert!(sequence.step_count() > 20);
     let shrunk = sequence.shrink(Promise::UndoIsExact);
     assert!(shrunk.step_count() <= 8, "{shrunk}");
     assert!(shrunk.run().violations.contains_key(&Promise::UndoIsExact));

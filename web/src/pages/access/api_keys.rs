@@ -5,7 +5,6 @@ use super::{
     export_link, list_footer, list_url, period_control, period_days, recovered_tag, relative_time,
     tabs, toolbar,
 };
-use crate::data::api::RequestError;
 use crate::data::store::{AppStore, ConfirmPrompt};
 use crate::data::{api, resource};
 use crate::pure::link_table::{Column, TextCell};
@@ -22,13 +21,8 @@ const EMPTY_TEXT: &str = "No API keys. A key that you create here works within a
 
 #[component]
 pub fn ApiKeysPage(store: AppStore) -> impl IntoView {
-    // Below feature level 14 the list has only the counts of each key's whole life.
-    let has_usage = RwSignal::new(true);
     let list = resource::polled::<ApiKeyList>(store, move || {
         let url = list_url(store, "api-keys");
-        if !has_usage.get() {
-            return url;
-        }
         let order = store.query_param("order");
         let order = if order.is_empty() || order == "name" {
             String::new()
@@ -36,13 +30,6 @@ pub fn ApiKeysPage(store: AppStore) -> impl IntoView {
             format!("&order={}", route::encode(&order))
         };
         format!("{url}&days={}{order}", period_days(store))
-    });
-    Effect::new(move |_| {
-        let remote = list.read();
-        let problem = remote.failure.as_ref().and_then(RequestError::problem);
-        if problem.is_some_and(|problem| problem.kind.ends_with("feature-level")) {
-            has_usage.set(false);
-        }
     });
     let sorting = move |label, class, order| {
         heading(

@@ -166,10 +166,7 @@ fn changes(details: &EndpointDetails, time: TimeContext) -> SectionContent {
 
 fn callers(details: &EndpointDetails, time: TimeContext) -> SectionContent {
     let Some(callers) = &details.callers else {
-        return SectionContent::new(
-            Vec::new(),
-            "Callers need feature level 14, and a token for this fleet.",
-        );
+        return SectionContent::new(Vec::new(), "Callers need a token for this fleet.");
     };
     let mut rows = catalog::caller_rows(callers);
     let mut note = format!(

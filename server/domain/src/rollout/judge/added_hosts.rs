@@ -8,7 +8,7 @@ use super::statistics::BROKEN_SHARE;
 use super::statuses::failed_calls;
 use super::target::JudgeTarget;
 use super::{FindingCollector, JudgeInput};
-use crate::rollout::{EVIDENCE_LEVEL, RequestRatio, RolloutReason};
+use crate::rollout::{RequestRatio, RolloutReason};
 
 /// This many calls suffice for a finding when the window cannot be extended further.
 const MIN_FINAL_CALLS: u64 = 3;
@@ -41,7 +41,7 @@ pub(super) fn check(
                 continue;
             }
             if let Some(certainty) = certainty(input, host, calls) {
-                findings.add(reason(input, backend, host, calls), certainty);
+                findings.add(reason(backend, host, calls), certainty);
             }
         }
     }
@@ -93,20 +93,8 @@ fn is_avoided(input: &JudgeInput<'_>, host: &str) -> bool {
     ejected.any(|ejected| ejected.host == host)
 }
 
-fn reason(
-    input: &JudgeInput<'_>,
-    backend: &JudgeTarget<'_>,
-    host: &str,
-    calls: RequestRatio,
-) -> RolloutReason {
+fn reason(backend: &JudgeTarget<'_>, host: &str, calls: RequestRatio) -> RolloutReason {
     let subject = backend.subject.clone();
-    if input.state.meta().feature_level < EVIDENCE_LEVEL {
-        return RolloutReason::Errors {
-            subject,
-            new: calls,
-            old: RequestRatio::default(),
-        };
-    }
     RolloutReason::DeadHost {
         subject,
         host: host.to_owned(),

@@ -11,7 +11,7 @@ use super::statuses::{
 };
 use super::target::JudgeTarget;
 use super::{FindingCollector, JudgeInput, JudgeNote, volume};
-use crate::rollout::{FindingKind, FindingSubject, JUDGE_LEVEL, RequestRatio, RolloutReason};
+use crate::rollout::{FindingKind, FindingSubject, RequestRatio, RolloutReason};
 use crate::series::PackedSeries;
 
 /// The status of a request whose client gave up.
@@ -123,8 +123,7 @@ fn judge_endpoint(
     let is_expected = target.is_expected(input, FindingKind::ClientErrors);
     if let Some(found) = found.into_iter().flatten().max_by_key(|it| it.certainty) {
         let (subject, new, old) = (target.subject.clone(), found.new, found.baseline);
-        let can_be_stored = input.state.meta().feature_level >= JUDGE_LEVEL;
-        let reason = if can_be_stored && are_mostly_abandoned(std::slice::from_ref(target)) {
+        let reason = if are_mostly_abandoned(std::slice::from_ref(target)) {
             RolloutReason::Abandoned { subject, new, old }
         } else {
             reason(subject, found)

@@ -41,7 +41,7 @@ pub struct TrafficComparison {
     pub endpoints: Vec<ComparedEndpoint>,
 }
 
-/// Extends a [`TrafficComparison`] with pre-switch metrics and notes. Stored from feature level [`crate::JUDGE_LEVEL`] on.
+/// Extends a [`TrafficComparison`] with pre-switch metrics and notes. Stored from feature level 12 on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ComparisonDetails {
     /// The switched nodes' metrics before their switch, in total and for each of the comparison's endpoints.

@@ -38,7 +38,7 @@ pub(super) fn apply(
     };
     let mut noted = BTreeSet::new();
     for Finding { reason, certainty } in measured.findings {
-        let is_confirmed = certainty == FindingCertainty::Confirmed && input.can_store(&reason);
+        let is_confirmed = certainty == FindingCertainty::Confirmed;
         match (is_excused(&reason), is_confirmed) {
             (true, true) if noted.insert(reason.subject().cloned()) => {
                 remaining.notes.push(JudgeNote::Expected(reason));

@@ -8,7 +8,7 @@ use super::statistics::{LatencyDistributions, RatioMetric, cache_misses, merged}
 use super::statuses::{failed_calls, server_errors};
 use super::target::JudgeTarget;
 use super::{FindingCollector, JudgeInput};
-use crate::rollout::{FindingSubject, JUDGE_LEVEL, RequestRatio, RolloutReason};
+use crate::rollout::{FindingSubject, RequestRatio, RolloutReason};
 use crate::series::{MergedSeries, PackedSeries};
 
 /// The percentiles to compare. The lower ones find a slowdown that a heavy tail or a small sample hides from the p99.
@@ -148,8 +148,7 @@ fn measure(
     // Compare the p50 and p90 only if the switched nodes' own pre-switch latencies are known. Nodes in a distant zone are slower
     // anyway, which the fleet's p99 reflects but its median does not.
     let has_own_past = past.latency_count() >= MIN_BASELINE && !input.history.is_borrowed;
-    let can_be_stored = input.state.meta().feature_level >= JUDGE_LEVEL;
-    if percentile < 99 && !(has_own_past && can_be_stored) {
+    if percentile < 99 && !has_own_past {
         return None;
     }
     let level = f64::from(percentile) / 100.0;

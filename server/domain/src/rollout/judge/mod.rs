@@ -36,7 +36,7 @@ mod verdict;
 mod volume;
 
 use super::evidence::{ComparisonInterval, NodeObservation};
-use super::{ChangeImpact, JudgeOptions, Rollout, RolloutChange, RolloutReason, TrafficHistory};
+use super::{ChangeImpact, JudgeOptions, Rollout, RolloutChange, TrafficHistory};
 use crate::{ClusterState, Millis};
 pub use comparison::{
     ComparedEndpoint, ComparisonDetails, JudgeNote, ResponseMetrics, TrafficComparison,
@@ -79,10 +79,6 @@ impl JudgeInput<'_> {
     /// other compares neither metric.
     fn is_same_engine(&self) -> bool {
         !matches!(self.rollout.change, RolloutChange::Gateway(_))
-    }
-
-    fn can_store(&self, reason: &RolloutReason) -> bool {
-        reason.needs_level() <= self.state.meta().feature_level
     }
 
     fn may_extend(&self) -> bool {

@@ -8,7 +8,7 @@ use super::statistics::{JudgeTargetStatistics, count_responses, merged};
 use super::statuses::{FAILING_SHARE, failed_calls};
 use super::target::JudgeTarget;
 use super::{FindingCollector, JudgeInput};
-use crate::rollout::{FindingKind, JUDGE_LEVEL, RequestRatio, RolloutReason};
+use crate::rollout::{FindingKind, RequestRatio, RolloutReason};
 use crate::series::PackedSeries;
 
 /// The switched nodes must make this many times as many calls per request as in each baseline.
@@ -128,6 +128,5 @@ fn impairment(series: &RatioTimeSeries, first_recent: usize, min_share: f64) -> 
 fn began_with_switch(input: &JudgeInput<'_>, interval: usize) -> bool {
     let mut orders = input.rollout.members().filter_map(|it| it.ordered);
     let onset_ms = input.since_ms + interval as u64 * input.interval_ms;
-    input.state.meta().feature_level >= JUDGE_LEVEL
-        && orders.any(|(_, ordered_ms)| onset_ms < ordered_ms + MAX_ONSET_MS)
+    orders.any(|(_, ordered_ms)| onset_ms < ordered_ms + MAX_ONSET_MS)
 }

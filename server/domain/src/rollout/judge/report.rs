@@ -10,7 +10,7 @@ use super::{
     ComparedEndpoint, ComparisonDetails, JudgeInput, JudgeNote, JudgeVerdict, RolloutJudgement,
     TrafficComparison,
 };
-use crate::rollout::{EVIDENCE_LEVEL, FindingSubject, RolloutChange};
+use crate::rollout::{FindingSubject, RolloutChange};
 
 const MAX_STORED_ENDPOINTS: usize = 5;
 const MAX_NOTES: usize = 10;
@@ -24,12 +24,8 @@ pub(super) fn report(
 ) -> RolloutJudgement {
     let mut notes = Vec::new();
     if findings.confirmed.is_none() {
-        let mut suspected = findings.suspected.into_iter();
-        notes.extend(
-            suspected
-                .find(|reason| input.can_store(reason))
-                .map(JudgeNote::Suspected),
-        );
+        let suspected = findings.suspected.into_iter().next();
+        notes.extend(suspected.map(JudgeNote::Suspected));
     }
     notes.extend(findings.notes);
     notes.truncate(MAX_NOTES);
@@ -59,9 +55,7 @@ pub(super) fn report(
 
 /// Names the changed endpoints that have had no request on a switched node.
 fn untested(input: &JudgeInput<'_>, endpoints: &[JudgeTarget<'_>]) -> Option<JudgeNote> {
-    if input.state.meta().feature_level < EVIDENCE_LEVEL
-        || input.rollout.change != RolloutChange::Version
-    {
+    if input.rollout.change != RolloutChange::Version {
         return None;
     }
     let tested = endpoints

@@ -6,7 +6,7 @@ use super::assessment::{
 use super::statistics::{CacheMissFailureRatios, RatioMetric, count_responses, is_rejection};
 use super::target::JudgeTarget;
 use super::{FindingCollector, JudgeInput, JudgeNote, volume};
-use crate::rollout::{FindingKind, FindingSubject, JUDGE_LEVEL, RequestRatio, RolloutReason};
+use crate::rollout::{FindingKind, FindingSubject, RequestRatio, RolloutReason};
 use crate::series::PackedSeries;
 
 pub(super) const ERROR_ODDS: f64 = 1.5;
@@ -274,9 +274,6 @@ pub(super) fn removed_in_use(
     input: &JudgeInput<'_>,
     targets: &[JudgeTarget<'_>],
 ) -> Option<RolloutReason> {
-    if input.state.meta().feature_level < JUDGE_LEVEL {
-        return None;
-    }
     let mut removed = targets.iter().filter(|it| it.impact.is_removed);
     removed.find_map(|target| {
         let kinds = [FindingKind::Removed, FindingKind::ClientErrors];

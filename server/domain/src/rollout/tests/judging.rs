@@ -288,7 +288,10 @@ fn a_completed_version_is_watched_for_an_hour_and_errors_then_raise_an_alarm_wit
     assert!(world.reason().starts_with("endpoint GET /orders") && world.serving() == [2; 4]);
     let blocks_promotion = |world: &TestFleet, owner| world.state.has_regressed(&fleet(), &owner);
     assert!(blocks_promotion(&world, crate::Owner::Platform));
-    assert!(!blocks_promotion(&world, crate::Owner::Team("other".into())));
+    assert!(!blocks_promotion(
+        &world,
+        crate::Owner::Team("other".into())
+    ));
     world.run(120, |_| failing(0));
     assert_eq!(world.reason(), "");
     assert!(!blocks_promotion(&world, crate::Owner::Platform));

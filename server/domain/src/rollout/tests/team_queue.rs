@@ -110,7 +110,6 @@ impl TestFleet {
                 ids: members.iter().map(|member| member.id).collect(),
                 version: Box::new(self.composed()),
             },
-            Some(QueueStep::Resume { .. }) => unreachable!("only a lower level resumes"),
         };
         self.apply_ok(command.in_fleet(&fleet()));
     }

@@ -4,9 +4,9 @@ use uuid::Uuid;
 
 use crate::audit::AuditHashFormat;
 use crate::{
-    AuditActor, AuditChain, AuditChannel, AuditRecord, AuditTrail, ClusterState, Command,
-    CommandError, CommandOutput, Digest, FleetName, LogEntry, NodeId, NodeRegistration, NodeState,
-    ObservedRequest, TokenRecord, TokenRole, TokenScope, VersionPublication,
+    ApplyRule, AuditActor, AuditChain, AuditChannel, AuditRecord, AuditTrail, ClusterState,
+    Command, CommandError, CommandOutput, Digest, FleetName, LogEntry, NodeId, NodeRegistration,
+    NodeState, ObservedRequest, TokenRecord, TokenRole, TokenScope, VersionPublication,
 };
 
 const NOW: u64 = 1_800_000_000_000;
@@ -28,7 +28,7 @@ impl TestCluster {
         };
         group.apply_ok(Command::test_bootstrap());
         group.apply_ok(Command::RaiseFeatureLevel {
-            level: crate::RELEASED_LEVEL,
+            level: ApplyRule::Formed.level(),
             by: "founding".into(),
         });
         group
@@ -223,7 +223,7 @@ fn the_chain_holds_after_a_restart_and_breaks_where_anything_was_changed() {
 #[test]
 fn the_hash_covers_teams_and_served_changes_after_a_raise_and_older_records_still_verify() {
     let mut group = TestCluster::bootstrapped();
-    for level in [crate::RIGHTS_LEVEL, crate::SAFE_DEFAULTS_LEVEL] {
+    for level in [ApplyRule::Grants.level(), crate::SAFE_DEFAULTS_LEVEL] {
         let by = String::from("admin");
         group.apply_ok(Command::RaiseFeatureLevel {
             level,
@@ -348,7 +348,7 @@ fn a_token_with_limits_keeps_them_until_it_is_revoked() {
 fn refusals_displace_neither_writes_nor_reads() {
     let mut group = TestCluster::bootstrapped();
     group.apply_ok(Command::RaiseFeatureLevel {
-        level: crate::IDENTITY_LEVEL,
+        level: ApplyRule::TokenDetails.level(),
         by: "admin".into(),
     });
     group.apply_ok(audited(create_fleet("one")));

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use crate::change::culprit;
 use crate::state::ApplyTransaction;
 use crate::{
-    Change, ChangeId, ChangeKind, ChangeStatus, CommandError, FindingSubject, FleetName, RecordKey,
-    Rollout, RolloutPhase, RolloutReason, STALL_TIMEOUT_MS, VersionStatus, format_duration,
+    ApplyRule, Change, ChangeId, ChangeKind, ChangeStatus, CommandError, FindingSubject, FleetName,
+    RecordKey, Rollout, RolloutPhase, RolloutReason, STALL_TIMEOUT_MS, VersionStatus,
+    format_duration,
 };
 
 /// A node's refusal can be long, and each member of a batch stores it.
@@ -40,7 +41,7 @@ impl ApplyTransaction<'_> {
             _ => None,
         });
         for fleet in BTreeSet::from_iter(fleets) {
-            if self.state.has_change_level() {
+            if self.state.has_rule(ApplyRule::Changes) {
                 self.follow_rollouts(&fleet);
                 self.follow_serving_parts(&fleet);
                 self.follow_sources(&fleet);

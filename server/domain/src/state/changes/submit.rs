@@ -3,9 +3,9 @@
 use crate::change::{AuthorInput, OwnerRecord};
 use crate::state::{ApplyTransaction, ClusterState};
 use crate::{
-    Change, ChangeContent, ChangeEffect, ChangeId, ChangeKind, ChangeReceipt, ChangeRequest,
-    ChangeStatus, CommandError, Decision, FleetName, Owner, Proposal, Repetition, ResourceKey,
-    UndoTarget,
+    ApplyRule, Change, ChangeContent, ChangeEffect, ChangeId, ChangeKind, ChangeReceipt,
+    ChangeRequest, ChangeStatus, CommandError, Decision, FleetName, Owner, Proposal, Repetition,
+    ResourceKey, UndoTarget,
 };
 
 /// An owner remembers the last input of this many authors. Jobs are forgotten last.
@@ -33,7 +33,7 @@ impl ClusterState {
         };
         let has_other_source =
             content.is_served(self, fleet) && self.renames_serving_source(fleet, request);
-        self.has_change_level()
+        self.has_rule(ApplyRule::Changes)
             && matches!(request.kind, ChangeKind::Publish(_))
             && (has_other_commit || has_other_input || has_other_source)
     }

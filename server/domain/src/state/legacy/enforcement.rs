@@ -4,7 +4,7 @@ use super::rollouts::RolloutTarget;
 use crate::change::PolicyBinding;
 use crate::state::{ApplyTransaction, ClusterState};
 use crate::{
-    Command, CommandOutput, EventKind, FleetName, IDENTITY_LEVEL, Identity, JudgeOptions,
+    ApplyRule, Command, CommandOutput, EventKind, FleetName, Identity, JudgeOptions,
     PolicyViolation, RecordKey, ReviewStatus, Rollout, RolloutChange, RolloutOptions, RolloutPhase,
     RolloutReview, TokenGrant, TokenId, VersionPublication,
 };
@@ -122,7 +122,7 @@ impl ApplyTransaction<'_> {
         fleet: &FleetName,
         target: RolloutTarget,
     ) -> Option<RolloutReview> {
-        if self.state.meta.feature_level < IDENTITY_LEVEL {
+        if !self.state.has_rule(ApplyRule::TokenDetails) {
             return None;
         }
         let caller = self.caller?;

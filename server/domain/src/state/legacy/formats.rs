@@ -13,7 +13,7 @@ use crate::rollout::RolloutJudgeRecord;
 use crate::state::{ApplyTransaction, ClusterState};
 use crate::table::{FirstFormat, Format};
 use crate::{
-    CHANGE_LEVEL, Change, ChangeId, Digest, FleetName, Millis, Owner, RecordDecodeError, RecordKey,
+    ApplyRule, Change, ChangeId, Digest, FleetName, Millis, Owner, RecordDecodeError, RecordKey,
     ResolvedRolloutPolicy, Rollout, RolloutBatch, RolloutChange, RolloutOptions, RolloutPhase,
     RolloutReason, VersionRecord,
 };
@@ -30,7 +30,7 @@ macro_rules! first_format {
 
         impl Format for $record {
             const VERSION: u8 = 2;
-            const LEVEL: u32 = CHANGE_LEVEL;
+            const LEVEL: u32 = ApplyRule::Changes.level();
             type Previous = $first;
 
             fn migrate(first: $first) -> Self {
@@ -94,7 +94,7 @@ impl FirstFormat for TeamPublication {}
 
 impl Format for Change {
     const VERSION: u8 = 2;
-    const LEVEL: u32 = CHANGE_LEVEL;
+    const LEVEL: u32 = ApplyRule::Changes.level();
     type Previous = TeamPublication;
 
     fn migrate(publication: TeamPublication) -> Self {
@@ -133,7 +133,7 @@ pub(in crate::state) fn side_keys(key: &RecordKey) -> Vec<RecordKey> {
 
 impl ClusterState {
     pub(in crate::state) fn encode_legacy_record(&self, key: &RecordKey) -> Option<Vec<u8>> {
-        if self.has_change_level() {
+        if self.has_rule(ApplyRule::Changes) {
             return None;
         }
         if let Some(unattached) = self.legacy.unattached.get(key) {
@@ -227,7 +227,7 @@ impl ClusterState {
         &self,
         version: &Arc<VersionRecord>,
     ) -> Arc<VersionRecord> {
-        if self.has_change_level() {
+        if self.has_rule(ApplyRule::Changes) {
             return version.clone();
         }
         Arc::new(VersionRecord::migrate(version.downgrade()))
@@ -239,7 +239,7 @@ impl ClusterState {
         kind: fn(FleetName, u64) -> RecordKey,
     ) -> impl Iterator<Item = RecordKey> {
         let mut keys = Vec::new();
-        if !self.has_change_level() {
+        if !self.has_rule(ApplyRule::Changes) {
             let sample = std::mem::discriminant(&kind(FleetName::default_fleet(), 0));
             keys.extend(
                 self.versions
@@ -305,7 +305,7 @@ impl ApplyTransaction<'_> {
 
     /// Drops the lists of files and teams of the versions that have no document. No watcher wakes.
     pub(in crate::state) fn prune_side_records(&mut self) {
-        if self.state.has_change_level() {
+        if self.state.has_rule(ApplyRule::Changes) {
             return;
         }
         for (key, _) in std::mem::take(&mut self.state.legacy.unattached) {

@@ -6,16 +6,16 @@ use super::side_keys;
 use crate::change::{AuthorInput, ChangeCounters, OwnerRecord};
 use crate::state::{ApplyTransaction, ClusterState};
 use crate::{
-    Approval, Change, ChangeId, ChangeKind, ChangeRequest, ChangeStatus, ContentDigests, FleetName,
-    Owner, PrefixSet, ReviewStatus, Rollout, RolloutChange, RolloutPhase, RolloutReason, Submitter,
-    VersionRecord, VersionStatus,
+    ApplyRule, Approval, Change, ChangeId, ChangeKind, ChangeRequest, ChangeStatus, ContentDigests,
+    FleetName, Owner, PrefixSet, ReviewStatus, Rollout, RolloutChange, RolloutPhase, RolloutReason,
+    Submitter, VersionRecord, VersionStatus,
 };
 
 impl ApplyTransaction<'_> {
     pub(in crate::state) fn migrate_to_changes(&mut self) {
         // The released rules read this copy, while the state takes its new form.
         let mut old = self.state.clone();
-        old.meta.feature_level = crate::CHANGE_LEVEL - 1;
+        old.meta.feature_level = ApplyRule::Changes.level() - 1;
         for fleet in old.fleets.keys() {
             let queue = old
                 .legacy

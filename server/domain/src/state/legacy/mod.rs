@@ -1,20 +1,24 @@
-//! What only feature levels below [`crate::CHANGE_LEVEL`] need. This module is frozen: a log of such
-//! a level must replay to the same bytes in every release, faults included.
+//! What only the logs of feature levels 10 to 13 need. No manager proposes below level 14. This
+//! module is frozen: such a log must replay to the same bytes in every release, faults included.
 //!
-//! [`formats`] stores today's records as those levels do, and [`migration`] runs when the level is
-//! raised. From then on, [`translation`] turns the released commands into changes.
+//! [`rules`] says what each of those levels lacks. [`formats`] stores today's records as they do,
+//! and [`migration`] runs when the level is raised. From then on, [`translation`] turns their
+//! commands into changes.
 
 mod enforcement;
 mod formats;
+mod forming;
 mod migration;
 mod publication;
 mod publishing;
 mod rollouts;
+pub(crate) mod rules;
 mod team_batches;
 mod team_publications;
 mod team_queue;
 mod teams;
 mod translation;
+mod wording;
 
 use bytes::Bytes;
 use imbl::OrdMap;
@@ -22,8 +26,8 @@ use imbl::OrdMap;
 use super::ApplyTransaction;
 use crate::change::PolicyBinding;
 use crate::{
-    Command, CommandError, CommandOutput, FleetName, JudgeOptions, RecordKey, RolloutOptions,
-    RolloutReview, TeamCommand,
+    ApplyRule, Command, CommandError, CommandOutput, FleetName, JudgeOptions, RecordKey,
+    RolloutOptions, RolloutReview, TeamCommand,
 };
 
 pub(super) use formats::side_keys;
@@ -49,17 +53,22 @@ pub(super) struct LegacyOptions {
 }
 
 impl ApplyTransaction<'_> {
+    pub(super) fn apply_released_team_command(
+        &mut self,
+        fleet: &FleetName,
+        command: &TeamCommand,
+    ) -> Result<CommandOutput, CommandError> {
+        if self.state.has_rule(ApplyRule::Changes) {
+            return self.apply_as_team_change(fleet, command);
+        }
+        self.apply_queue_command(fleet, command)
+    }
+
     pub(super) fn apply_released_command(
         &mut self,
         command: &Command,
     ) -> Result<CommandOutput, CommandError> {
-        if let Command::Team { fleet, command } = command {
-            self.state.ensure_fleet(fleet)?;
-            if let TeamCommand::SetTeam { name, team, by } = command.as_ref() {
-                return self.apply_set_team(fleet, name, team.as_ref(), by);
-            }
-        }
-        if self.state.has_change_level() {
+        if self.state.has_rule(ApplyRule::Changes) {
             return self.apply_as_change(command, JudgeOptions::default());
         }
         match command {
@@ -97,7 +106,6 @@ impl ApplyTransaction<'_> {
                 self.legacy.judge = JudgeOptions::clone(options);
                 self.run(command)
             }
-            Command::Team { fleet, command } => self.apply_queue_command(fleet, command),
             other => self.run(other),
         }
     }

@@ -1,7 +1,6 @@
 //! Plans a fleet's merge queue: which publications roll out next, and which one a failure is due to.
 //!
-//! `apply` derives each publication's status from the rollouts. The leader only does what needs a
-//! document or a clock, which `next_legacy_step` asks of it.
+//! `apply` derives each publication's status from the rollouts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,8 +11,8 @@ use super::publication::{TeamPublication, TeamPublicationStatus};
 use crate::change::BatchProgress;
 use crate::{
     ClusterState, FailureAction, FindingSubject, FleetName, Millis, NodeState, QueueBlocker,
-    QueueStep, Rollout, RolloutChange, RolloutOptions, RolloutPolicy, RolloutReason,
-    STALL_TIMEOUT_MS, VersionStatus, backend_key,
+    Rollout, RolloutChange, RolloutOptions, RolloutPolicy, RolloutReason, STALL_TIMEOUT_MS,
+    VersionStatus, backend_key,
 };
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,25 +36,6 @@ pub(crate) struct ActiveBatch {
 }
 
 impl ClusterState {
-    pub(crate) fn next_legacy_step(&self, fleet: &FleetName, now: Millis) -> Option<QueueStep> {
-        if let Some(rollout) = self.stalled_legacy_batch(fleet, now) {
-            return Some(QueueStep::Expire { rollout });
-        }
-        let step = match self.interrupted_rollout(fleet) {
-            Some(rollout) => QueueStep::Resume {
-                version: rollout.version,
-            },
-            None => {
-                let members = self.legacy_batches(fleet).into_iter().next()?.into_iter();
-                QueueStep::Compose(members.map(|member| Arc::new(member.into())).collect())
-            }
-        };
-        if self.queue_blocker(fleet).is_some() {
-            return None;
-        }
-        Some(step)
-    }
-
     /// The platform's rollout of a version, if it would begin again after a team's rollback.
     pub(crate) fn resumable_rollout(&self, fleet: &FleetName) -> Option<u64> {
         let rollout = self.latest_rollout(fleet)?;

@@ -4,7 +4,7 @@ use super::formats::{VersionTeams, teams_in};
 use super::publication::{TeamPublication, TeamPublicationStatus};
 use crate::state::summary::AuditSummary;
 use crate::state::{ApplyTransaction, ClusterState};
-use crate::{ChangeId, CommandError, CommandOutput, FleetName, Owner, TeamCommand};
+use crate::{ApplyRule, ChangeId, CommandError, CommandOutput, FleetName, Owner, TeamCommand};
 
 impl ClusterState {
     /// The retained publications of all teams, oldest first.
@@ -65,7 +65,7 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn legacy_rollback_targets(&self, fleet: &FleetName) -> Vec<u64> {
-        if self.has_change_level() {
+        if self.has_rule(ApplyRule::Changes) {
             return Vec::new();
         }
         self.teams(fleet)
@@ -176,7 +176,7 @@ impl ApplyTransaction<'_> {
     }
 
     pub(in crate::state) fn forget_adoption(&mut self, fleet: &FleetName, name: &str) {
-        if !self.state.has_change_level() {
+        if !self.state.has_rule(ApplyRule::Changes) {
             self.team_queue_mut(fleet).adoptions.remove(name);
         }
     }

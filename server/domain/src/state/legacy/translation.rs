@@ -28,7 +28,6 @@ impl ApplyTransaction<'_> {
             Command::WithJudgeOptions { options, command } => {
                 return self.apply_as_change(command, JudgeOptions::clone(options));
             }
-            Command::Team { fleet, command } => return self.apply_as_team_change(fleet, command),
             other => return self.apply_rollout_command(other, judge),
         };
         let options = options.cloned().unwrap_or_default();
@@ -68,7 +67,7 @@ impl ApplyTransaction<'_> {
         })
     }
 
-    fn apply_as_team_change(
+    pub(super) fn apply_as_team_change(
         &mut self,
         fleet: &FleetName,
         command: &TeamCommand,

@@ -111,7 +111,7 @@ fn at_the_token_limit_only_unusable_tokens_are_evicted() {
         "{full:?}"
     );
 
-    group.raise_level(crate::RELEASED_LEVEL);
+    group.raise_level(crate::ApplyRule::Formed.level());
     let in_unknown_fleet = Command::CreateJoinToken(JoinTokenRecord {
         fleet: "elsewhere".parse().expect("a name"),
         ..join_token(last + 1, START + DAY)

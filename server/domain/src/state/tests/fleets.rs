@@ -149,7 +149,6 @@ fn a_declared_gateway_is_stored_and_removed_with_its_fleet() {
         gateway,
         by: "maria".into(),
     };
-    assert_eq!(declare(GatewayKind::Krakend).needs_level(), 11);
     assert_eq!(
         group.apply_ok(declare(GatewayKind::Krakend)),
         CommandOutput::Done

@@ -57,7 +57,7 @@ fn later_features_start_only_when_the_feature_level_is_raised() {
     forming.advance(8 * DAY);
     assert!(forming.state.former_node(id(1)).is_none());
     assert!(forming.state.token(Uuid::from_u128(8)).is_some());
-    forming.raise_level(crate::RELEASED_LEVEL);
+    forming.raise_level(crate::ApplyRule::Formed.level());
     forming.apply_ok(Command::Tick);
     assert!(forming.state.token(Uuid::from_u128(8)).is_none());
     assert!(forming.state.license_tracking().notified_days.is_some());
@@ -70,7 +70,7 @@ fn a_node_removed_while_the_group_was_forming_keeps_its_name() {
         node_id: id(1),
         hold_seat: true,
     });
-    group.raise_level(crate::RELEASED_LEVEL);
+    group.raise_level(crate::ApplyRule::Formed.level());
     group.advance(2 * DAY);
     let former = group.state.former_node(id(1)).expect("remembered");
     assert_eq!((former.name.as_str(), former.reason.as_str()), ("gw-1", ""));
@@ -119,7 +119,7 @@ fn legacy_statistics_are_migrated_completely_in_batches() {
     );
     let loaded = ClusterState::from_records(snapshot(&group.state)).expect("its own records");
     assert_eq!(snapshot(&loaded), snapshot(&group.state));
-    group.raise_level(crate::RELEASED_LEVEL);
+    group.raise_level(crate::ApplyRule::Formed.level());
     for remaining in [69, 37, 5, 0] {
         group.apply_ok(Command::Tick);
         assert_eq!(group.state.legacy_windows.len(), remaining);

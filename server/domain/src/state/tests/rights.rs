@@ -5,7 +5,7 @@ use super::*;
 use crate::grant::tests::grant;
 use crate::{
     AuditActor, AuditChannel, Grant, GrantKind, GrantSet, IdentityCommand, NewEpoch,
-    NewEpochReason, NewToken, RIGHTS_LEVEL, ResourceKey, Team, TeamCommand, TokenRole, TokenScope,
+    NewEpochReason, NewToken, ResourceKey, Team, TeamCommand, TokenRole, TokenScope,
 };
 
 fn create(number: u128, grants: &[Grant]) -> Command {
@@ -56,7 +56,7 @@ impl TestCluster {
 
     fn at_level_13() -> Self {
         let mut group = Self::forming();
-        group.raise_level(RIGHTS_LEVEL - 1);
+        group.raise_level(crate::ApplyRule::Grants.level() - 1);
         group
     }
 }
@@ -126,7 +126,7 @@ impl TestCluster {
 
 #[test]
 fn rights_end_with_their_fleet_or_at_the_raise_and_never_widen() {
-    for level in [RIGHTS_LEVEL, crate::SAFE_DEFAULTS_LEVEL] {
+    for level in [crate::ApplyRule::Grants.level(), crate::SAFE_DEFAULTS_LEVEL] {
         let mut group = TestCluster::forming();
         group.raise_level(level);
         group.apply_ok(set_provider("gateways"));
@@ -135,7 +135,7 @@ fn rights_end_with_their_fleet_or_at_the_raise_and_never_widen() {
         group.give(11, grant(GrantKind::Operator, None, &["default", "eu"]));
         group.give(12, grant(GrantKind::Viewer, None, &[]));
         group.apply_ok(fleet_command("eu", false));
-        if level == RIGHTS_LEVEL {
+        if level == crate::ApplyRule::Grants.level() {
             group.assert_rights(10, "admin in eu");
             group.raise_level(crate::SAFE_DEFAULTS_LEVEL);
         }
@@ -164,7 +164,7 @@ fn a_team_s_sign_in_rules_end_with_it() {
 fn an_upgrade_combines_rules_only_in_a_group_without_any_and_keeps_their_revisions() {
     let mut without_rules = TestCluster::at_level_13();
     assert!(!without_rules.state.combines_rules());
-    without_rules.raise_level(RIGHTS_LEVEL);
+    without_rules.raise_level(crate::ApplyRule::Grants.level());
     assert!(without_rules.state.combines_rules());
 
     let mut group = TestCluster::at_level_13();
@@ -172,7 +172,7 @@ fn an_upgrade_combines_rules_only_in_a_group_without_any_and_keeps_their_revisio
     group.apply_ok(set_rule("orders", Some(TokenRole::Viewer)));
     let rule = ResourceKey::SignInRule("orders".into());
     let revision = group.state.revision(&rule);
-    group.raise_level(RIGHTS_LEVEL);
+    group.raise_level(crate::ApplyRule::Grants.level());
     group.state = ClusterState::from_records(group.state.records()).expect("a state");
     assert!(!group.state.combines_rules());
     assert_eq!(group.state.revision(&rule), revision);
@@ -250,7 +250,7 @@ fn an_upgrade_asks_only_for_the_review_of_a_recent_restore() {
         for _ in 0..hours * 60 {
             group.advance(60_000);
         }
-        group.raise_level(RIGHTS_LEVEL);
+        group.raise_level(crate::ApplyRule::Grants.level());
         assert_eq!(group.state.unreviewed_restore().is_some(), is_unreviewed);
     }
 }

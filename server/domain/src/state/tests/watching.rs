@@ -90,13 +90,6 @@ fn the_feature_level_grows_and_never_falls() {
     );
     assert_eq!(group.apply_ok(raise_level(10)), CommandOutput::Unchanged);
     assert_eq!(group.state.meta().feature_level, crate::FEATURE_LEVEL);
-    let keyed = Command::Idempotent {
-        key: "k".into(),
-        request: Digest([1; 32]),
-        command: Box::new(Command::ResetClock { by: "a".into() }),
-    };
-    assert_eq!(keyed.needs_level(), 10, "what is wrapped counts");
-    assert_eq!(raise_level(11).needs_level(), 1, "or nobody could raise it");
 }
 
 #[test]

@@ -42,8 +42,6 @@ pub struct ApiCaller {
     pub details: TokenDetails,
     /// An admin's reason for overriding an enforced policy with this request.
     pub override_reason: Option<String>,
-    /// Whether the group keeps an audit trail.
-    pub audited: bool,
     /// The browser session, if the caller authenticated with a cookie.
     pub session: Option<BrowserSessionId>,
     /// Counts the request against the token's concurrency limit until the request ends.
@@ -130,7 +128,6 @@ impl ApiCaller {
             scope: state.token_scope(token.id).cloned(),
             details: state.token_details(token.id).clone(),
             override_reason: None,
-            audited: !state.is_forming(),
             session: None,
             permit: None,
         }

@@ -106,6 +106,7 @@ async fn authorize(
     parts: &mut Parts,
     fleet: &mut Option<FleetName>,
 ) -> Result<(), ApiError> {
+    api.require_oldest_level(parts.uri.path()).await?;
     let target = Target::of_request(operation.scope, parts).await;
     if let Ok(target) = &target {
         *fleet = api.group.inspect(|state| target.fleet(state));

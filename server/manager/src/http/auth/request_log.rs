@@ -8,8 +8,8 @@ use std::{
 };
 
 use krakend_domain::{
-    AuditActor, AuditChannel, AuditTrail, Command, FleetName, IDENTITY_LEVEL, IdentityCommand,
-    Millis, ObservedRequest, TokenId,
+    AuditActor, AuditChannel, AuditTrail, Command, FleetName, IdentityCommand, Millis,
+    ObservedRequest, TokenId,
 };
 use parking_lot::Mutex;
 
@@ -225,10 +225,6 @@ pub async fn run(api: Arc<ApiContext>) {
 /// again, because a duplicate is better than a gap.
 async fn flush(api: &ApiContext) {
     let buffer = &api.shared.request_log.0;
-    if api.group.inspect(|state| state.meta().feature_level) < IDENTITY_LEVEL {
-        *buffer.lock() = Buffer::default();
-        return;
-    }
     loop {
         let Some(request) = buffer.lock().pending.front().cloned() else {
             break;

@@ -185,7 +185,7 @@ fn contains_text(record: &AuditRecord, text: &str) -> bool {
 /// List the audit trail, newest first
 ///
 /// The trail `writes` has every write by a user or program, and the group's automatic admissions, removals and address changes. It
-/// retains 100,000 records, `access` 20,000 and `refusals` 5,000. The last two need feature level 13, and lag by a second.
+/// retains 100,000 records, `access` 20,000 and `refusals` 5,000. The last two lag by a second.
 #[utoipa::path(
     get,
     path = "/v1/audit",

@@ -105,7 +105,7 @@ fn file_errors(api: &ApiContext, body: &[u8]) -> Result<api::FileCheck, ApiError
 /// Store a file for a bundle
 ///
 /// A version references its files by SHA-256 in the document's `@bundle` member. Store the files before publishing the version. A
-/// file that no version references is deleted after an hour. Needs feature level 11.
+/// file that no version references is deleted after an hour.
 #[utoipa::path(
     put,
     path = "/v1/fleets/{fleet}/files/{sha256}",

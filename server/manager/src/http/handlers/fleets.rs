@@ -169,7 +169,7 @@ pub struct CreateFleetQuery {
 /// Create a fleet
 ///
 /// With `gateway`, configurations are checked against that gateway's capabilities until the fleet has nodes. Without it, anything
-/// that the embedded gateway would refuse causes a warning. `gateway` needs feature level 11.
+/// that the embedded gateway would refuse causes a warning.
 #[utoipa::path(
     put,
     path = "/v1/fleets/{fleet}",

@@ -89,6 +89,9 @@ pub async fn readyz(State(api): State<Arc<ApiContext>>) -> (StatusCode, String) 
             None => "the group has not formed yet".into(),
         });
     }
+    if view.state.is_below_oldest_level() {
+        return not_ready(&crate::http::oldest_level::advice());
+    }
     if !api.has_admin_token.load(Ordering::Relaxed) {
         return not_ready("the admin token's file is not written yet");
     }

@@ -258,7 +258,7 @@ fn not_found_message(state: &ClusterState, id: NodeId) -> String {
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct RemoveNodeQuery {
-    /// Also revoke the node's certificates permanently; needs feature level 12. This also works for a node that never had a seat
+    /// Also revoke the node's certificates permanently. This also works for a node that never had a seat
     #[serde(default)]
     #[param(default = false)]
     revoke: bool,

@@ -163,7 +163,7 @@ fn retain_hidden(request: &mut api::DestinationRequest, stored: &DestinationConf
 
 /// Add or replace a destination
 ///
-/// A new destination receives the open incidents at once. Needs feature level 12.
+/// A new destination receives the open incidents at once.
 #[utoipa::path(
     put,
     path = "/v1/notifications/{name}",

@@ -207,7 +207,7 @@ pub async fn show(
 
 /// Add or replace an objective
 ///
-/// It applies at once, also to the requests before it. Needs feature level 13.
+/// It applies at once, also to the requests before it.
 #[utoipa::path(
     put,
     path = "/v1/fleets/{fleet}/objectives/{name}",

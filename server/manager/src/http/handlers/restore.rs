@@ -36,7 +36,7 @@ pub async fn show(
 
 /// Confirm that the last restore has been reviewed
 ///
-/// This ends the incident `restore-unreviewed`, and the suspension of the backup's tokens and sign-in rules. Needs feature level 14.
+/// This ends the incident `restore-unreviewed`, and the suspension of the backup's tokens and sign-in rules.
 #[utoipa::path(
     post,
     path = "/v1/restore-review/confirm",

@@ -212,7 +212,7 @@ pub async fn show(
 
 /// Add a team, or replace its grant
 ///
-/// The team adopts the endpoints that the fleet serves under its prefixes. Nothing is published. Dropping a prefix needs a confirmation. Needs feature level 13.
+/// The team adopts the endpoints that the fleet serves under its prefixes. Nothing is published. Dropping a prefix needs a confirmation.
 #[utoipa::path(
     put,
     path = "/v1/fleets/{fleet}/teams/{team}",

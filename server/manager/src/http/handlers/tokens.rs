@@ -11,8 +11,8 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    ClusterState, Command, CommandError, CommandOutput, Grant, GrantSet, IDENTITY_LEVEL,
-    IdentityCommand, NewToken, TokenRecord, TokenScope, WatchTopic,
+    ClusterState, Command, CommandError, CommandOutput, Grant, GrantSet, IdentityCommand, NewToken,
+    TokenRecord, TokenScope, WatchTopic,
 };
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
@@ -51,9 +51,9 @@ struct CreateTokenRequest {
     #[schema(min_length = 1, max_length = 100)]
     name: String,
     role: Option<api::Role>,
-    /// Replaces `role`. Needs feature level 13
+    /// Replaces `role`
     grant: Option<api::Grant>,
-    /// Replaces `role`, `grant`, `team` and `fleets`. The grants add up. Needs feature level 14
+    /// Replaces `role`, `grant`, `team` and `fleets`. The grants add up
     #[serde(default)]
     #[schema(max_items = 100)]
     grants: Vec<api::ScopedGrant>,
@@ -285,7 +285,7 @@ pub async fn create(
     api.group.inspect(|state| require_teams(state, &grants))?;
     let level = api.group.inspect(|state| state.meta().feature_level);
     // Managers of 0.4.0 hide other fleets only from a token that has details.
-    let has_details = (!params.fleets.is_empty() && level >= IDENTITY_LEVEL)
+    let has_details = !params.fleets.is_empty()
         || !params.grants.is_empty()
         || grants.iter().any(|grant| !grant.kind.is_role());
     if params.isolated && params.fleets.is_empty() && params.grants.is_empty() {

@@ -10,7 +10,7 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_bundle::SpecRequest;
-use krakend_domain::{ClusterState, Command, FleetName, NodeCapability, NodeRecord, NodeState};
+use krakend_domain::{ClusterState, Command, FleetName, NodeRecord, NodeState};
 use krakend_gateway::samples::SampleSearchResult;
 use krakend_proto::node::Answer;
 use rand::seq::IndexedRandom;
@@ -175,17 +175,8 @@ fn choose_node<'s>(
     let active = state.nodes_of(fleet).filter(|node| {
         node.state == NodeState::Active && name.is_none_or(|name| node.name == name)
     });
-    let (capable, outdated): (Vec<_>, Vec<_>) =
-        active.partition(|node| state.has_capability(node, NodeCapability::Trials));
-    if let Some(node) = capable.choose(&mut rand::rng()) {
+    if let Some(node) = Vec::from_iter(active).choose(&mut rand::rng()) {
         return Ok(node);
-    }
-    if let Some(node) = outdated.first() {
-        let detail = format!(
-            "krakend-node on {} cannot try a draft: upgrade it",
-            node.name
-        );
-        return Err(ApiError::new(StatusCode::CONFLICT, "not-supported", detail));
     }
     let named = name
         .map(|name| format!(" called {name}"))

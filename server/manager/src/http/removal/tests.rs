@@ -3,7 +3,7 @@
 use axum::http::HeaderValue;
 use krakend_domain::{
     AccessChange, AccessCommand, Digest, FleetName, GatewayKind, PromotionCommand, PromotionRule,
-    RIGHTS_LEVEL, Team, TeamCommand, TokenRecord, TokenRole, TokenScope,
+    Team, TeamCommand, TokenRecord, TokenRole, TokenScope,
 };
 use uuid::Uuid;
 
@@ -113,7 +113,7 @@ fn a_level_that_does_not_end_rights_lets_no_successor_inherit_them() {
             first_token: token("admin", 2),
         },
         Command::RaiseFeatureLevel {
-            level: RIGHTS_LEVEL,
+            level: krakend_domain::OLDEST_LEVEL,
             by: by(),
         },
         Command::CreateFleet {

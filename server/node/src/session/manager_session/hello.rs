@@ -56,7 +56,7 @@ impl ManagerSession<'_> {
             prepares: true,
             ephemeral: node.settings.ephemeral,
             takes_serving: true,
-            capabilities: NodeCapability::ALL.map(|it| it.name().to_owned()).into(),
+            capabilities: NodeCapability::announced().collect(),
             overrides: overrides.into_iter().collect(),
             access: Some(node.access.cursor()),
             limiter_port: node.limiter.port().into(),

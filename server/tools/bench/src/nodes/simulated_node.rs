@@ -125,9 +125,7 @@ pub fn hello(number: usize, identity: &NodeIdentity, gossip_address: &str) -> Ou
         applied: None,
         access: Some(wire::AccessCursor::default()),
         ready: true,
-        capabilities: NodeCapability::ALL
-            .map(|capability| capability.name().to_owned())
-            .into(),
+        capabilities: NodeCapability::announced().collect(),
         ..wire::Hello::default()
     })
 }
@@ -290,14 +288,10 @@ async fn download_and_acknowledge(
     });
     let mut chunks = chunks.await?.into_inner();
     let mut body = Vec::new();
-    let mut is_compressed = false;
     while let Some(chunk) = chunks.message().await? {
         body.extend_from_slice(&chunk.data);
-        is_compressed = chunk.is_zstd;
     }
-    if is_compressed {
-        body = zstd::bulk::decompress(&body, order.size_bytes as usize)?;
-    }
+    let body = zstd::bulk::decompress(&body, order.size_bytes as usize)?;
     ensure!(
         body.len() as u64 == order.size_bytes,
         "the document is not whole"

@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use krakend_domain::{
-    BUDGET_LEVEL, Command, CompactSample, HOUR_MS, MINUTE_MS, Millis, SampleStreamId,
-    StatisticsSample,
+    Command, CompactSample, HOUR_MS, MINUTE_MS, Millis, SampleStreamId, StatisticsSample,
 };
 use rand::{SeedableRng, rngs::StdRng};
 use uuid::Uuid;
@@ -94,7 +93,10 @@ pub fn hours_to_fill(fleets: &[FleetPlan], bytes: u64) -> Result<u64> {
 /// Writes a backup in the format of release 0.3.0. One node of each fleet has reported all of that fleet's requests.
 pub fn write_backup(file: &Path, fleets: &[FleetPlan], hours: u64, max_bytes: u64) -> Result<()> {
     let end_ms = now_ms() / MINUTE_MS * MINUTE_MS;
-    let mut builder = HistoryBuilder::new((end_ms / HOUR_MS - hours - 1) * HOUR_MS, BUDGET_LEVEL)?;
+    let mut builder = HistoryBuilder::new(
+        (end_ms / HOUR_MS - hours - 1) * HOUR_MS,
+        krakend_domain::OLDEST_LEVEL,
+    )?;
     builder.apply(Command::SetStatisticsLimit {
         max_bytes,
         by: AUTHOR.into(),

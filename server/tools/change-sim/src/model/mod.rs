@@ -146,14 +146,8 @@ pub struct Entry {
     pub flag: Flag,
     /// Whose content it is, which may be an earlier submitter's.
     author: Actor,
-    /// The only author that the released level records.
-    released_author: Actor,
-    /// The released level plans a rollout with this policy, however long its review takes.
-    policy_at_submission: Policy,
     approvers: BTreeSet<Actor>,
     is_overridden: bool,
-    /// Whether it was submitted at the released level, which records only one author.
-    is_released: bool,
     needs_canary_approval: bool,
     /// What served before it, and what it made of that.
     effect: Option<(View, View)>,
@@ -173,12 +167,9 @@ pub struct Model {
     pub enforcement: Enforcement,
     pub is_frozen: bool,
     pub has_billing_team: bool,
-    pub is_released: bool,
     pub entries: Vec<Entry>,
     /// Each job's last acknowledged publication, if that had `if_changed`.
     pub jobs: BTreeMap<(Actor, Slot), Publication>,
-    /// The jobs whose last input has made no change.
-    idle_jobs: BTreeSet<(Actor, Slot)>,
     pub seen: Observation,
     /// Everything that has served, oldest first, without repetitions in a row.
     history: Vec<View>,
@@ -196,10 +187,8 @@ impl Default for Model {
             enforcement: Enforcement::None,
             is_frozen: false,
             has_billing_team: false,
-            is_released: false,
             entries: Vec::new(),
             jobs: BTreeMap::new(),
-            idle_jobs: BTreeSet::new(),
             seen: Observation::default(),
             history: Vec::new(),
             unapproved: BTreeMap::new(),
@@ -254,69 +243,18 @@ impl Model {
         }
     }
 
-    /// The released level has no record of an input that made no change, of its ignored endpoints,
-    /// or of the declarations of a version without a rollout.
-    pub fn raise_level(&mut self) {
-        self.is_released = false;
-        // Nor does it always record the authors of earlier content.
-        self.unapproved.clear();
-        for entry in &mut self.entries {
-            entry.author = entry.released_author;
-            entry.needs_canary_approval &= entry.policy_at_submission == Policy::CanaryWithApproval;
-        }
-        self.jobs.retain(|job, input| {
-            let is_partly_known = input.content.billing_endpoint().is_some()
-                || (input.flag != Flag::None && input.content.is_refused_by_nodes());
-            let is_forgotten =
-                self.idle_jobs.contains(job) || (input.slot == Slot::Platform && is_partly_known);
-            !is_forgotten
-        });
-    }
-
-    /// The released level does not retain the versions that the platform's undo, jobs and bars need.
-    pub fn prune(&mut self) {
-        for entry in &self.entries {
-            if let (true, Slot::Platform, Intent::Publish(content)) =
-                (entry.is_released, entry.slot, entry.intent)
-            {
-                self.barred.remove(&(Slot::Platform, content));
-            }
-        }
-        self.jobs
-            .retain(|(_, slot), _| !self.is_released || *slot != Slot::Platform);
-        for entry in &mut self.entries {
-            entry.is_disturbed |=
-                self.is_released && entry.slot == Slot::Platform && entry.effect.is_some();
-        }
-    }
-
     pub fn set_billing_team(&mut self, exists: bool) {
         if self.has_billing_team == exists {
             return;
         }
         self.has_billing_team = exists;
-        self.jobs.retain(|(actor, slot), input| {
-            // The released level knows the platform's input only together with the teams' endpoints.
-            let is_known_as_a_whole = self.entries.iter().any(|entry| {
-                entry.is_released
-                    && (entry.actor, entry.slot) == (*actor, Slot::Platform)
-                    && entry.intent == Intent::Publish(input.content)
-            });
-            match slot {
-                Slot::Platform => exists || !is_known_as_a_whole,
-                Slot::Orders => true,
-                Slot::Billing => false,
-            }
-        });
+        self.jobs.retain(|(_, slot), _| *slot != Slot::Billing);
         self.barred.retain(|(slot, _)| *slot != Slot::Billing);
         self.unapproved
             .retain(|(slot, _), _| *slot != Slot::Billing);
         for entry in &mut self.entries {
             entry.has_seen_move = true;
-            // The released level does not record which paths the platform has gained.
-            let is_forgotten =
-                entry.slot == Slot::Billing || (self.is_released && entry.slot == Slot::Platform);
-            entry.is_disturbed |= !exists && is_forgotten;
+            entry.is_disturbed |= !exists && entry.slot == Slot::Billing;
         }
     }
 

@@ -16,7 +16,6 @@ impl Model {
         let is_rolled_back = own.slot == slot
             && own.intent == Intent::Publish(content)
             && own.effect.is_some()
-            && !own.is_released
             && !own.has_seen_move
             && matches!(rollback.intent, Intent::Restore(_))
             && self.seen.statuses[known - 2..] == [Status::Ended, Status::Served]

@@ -6,7 +6,7 @@ use super::{Checked, EndpointChange, Entry, Event, Intent, Model, Promise, requi
 use crate::content::{Slot, View};
 use crate::observation::{Observation, Status};
 use crate::requests::Response;
-use crate::step::{Actor, Enforcement, Flag, Policy, Publication, Verdict};
+use crate::step::{Actor, Enforcement, Flag, Publication, Verdict};
 
 impl Model {
     /// Adds the entry for a request that has made a change, so that its status is observed.
@@ -79,8 +79,6 @@ impl Model {
     }
 
     fn add_entry(&mut self, mut entry: Entry, is_retry: bool) {
-        entry.released_author = entry.author;
-        entry.policy_at_submission = self.policy;
         if let Intent::Publish(content) = entry.intent {
             let first = self.unapproved.entry((entry.slot, content));
             entry.author = *first.or_insert(entry.author);
@@ -91,11 +89,7 @@ impl Model {
                     after: result.get(Slot::Billing),
                 });
             }
-            if is_retry && self.is_released {
-                self.barred.remove(&(entry.slot, content));
-            }
         }
-        entry.is_released = self.is_released;
         self.entries.push(entry);
     }
 
@@ -174,7 +168,7 @@ impl Model {
         }
         require(
             self.enforcement == Enforcement::None
-                || (actor != entry.author && (entry.is_released || actor != entry.actor)),
+                || (actor != entry.author && actor != entry.actor),
             Promise::NobodyApprovesOwnContent,
             || format!("{actor:?} approved {entry:?}"),
         )
@@ -229,20 +223,8 @@ impl Model {
         if publication.if_changed {
             self.jobs.insert((actor, slot), publication);
         }
-        if receipt.effect != ChangeEffect::Created && !is_repeat {
-            self.idle_jobs.insert((actor, slot));
-        }
         if receipt.effect == ChangeEffect::Created {
-            self.idle_jobs.remove(&(actor, slot));
-            // The released level bars a whole document, which other teams make another one.
-            let is_recomposed = self.entries.iter().any(|entry| {
-                entry.is_released && entry.has_seen_move && entry.intent == Intent::Publish(content)
-            });
-            let was_barred = self.barred.contains(&(slot, content)) && !is_recomposed;
-            // The released level lifts a bar at the next attempt, whatever becomes of that.
-            if self.is_released {
-                self.barred.remove(&(slot, content));
-            }
+            let was_barred = self.barred.contains(&(slot, content));
             let is_lifted = !matches!(flag, Flag::None | Flag::Override | Flag::EvenIfUnchanged);
             require(
                 !was_barred || is_lifted || result == self.seen.serving,
@@ -389,11 +371,8 @@ impl Entry {
             actor,
             flag: Flag::None,
             author: actor,
-            released_author: actor,
-            policy_at_submission: Policy::None,
             approvers: Default::default(),
             is_overridden: false,
-            is_released: false,
             needs_canary_approval: false,
             effect: None,
             billing: None,

@@ -169,8 +169,7 @@ impl Model {
         // Publishing what serves leaves nothing to undo.
         if matches!(self.entries[index].intent, Intent::Publish(_)) && self.is_way_back(index) {
             effect = None;
-            // At the released level, a team's repetition takes over the earlier way back.
-            self.entries[index].is_revived = self.is_released;
+            self.entries[index].is_revived = false;
         }
         // The version from before an older change may have been pruned.
         if matches!(self.entries[index].intent, Intent::Restore(_)) {

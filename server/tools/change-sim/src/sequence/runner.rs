@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use krakend_domain::{
-    ChangeId, Command, FEATURE_LEVEL, GatewayKind, MIN_KEEP_VERSIONS, MINUTE_MS, NewEpoch,
-    NewEpochReason, PolicyEnforcement, RolloutAction, Team, TeamCommand,
+    ChangeId, Command, GatewayKind, MIN_KEEP_VERSIONS, MINUTE_MS, NewEpoch, NewEpochReason,
+    PolicyEnforcement, RolloutAction, Team, TeamCommand,
 };
 use uuid::Uuid;
 
@@ -62,17 +62,10 @@ impl Runner {
         self
     }
 
-    pub fn bootstrap(&mut self, level: u32) {
-        self.simulated.group.bootstrap(level);
-        self.model.is_released = level < FEATURE_LEVEL;
+    pub fn bootstrap(&mut self) {
+        self.simulated.group.bootstrap();
         self.set_team(Slot::Orders, true);
-        if !self.model.is_released {
-            add_production(&mut self.simulated.group);
-        }
-    }
-
-    pub fn level(&self) -> u32 {
-        self.simulated.group.state().meta().feature_level
+        add_production(&mut self.simulated.group);
     }
 
     pub fn log_entries(&self) -> u64 {
@@ -90,11 +83,6 @@ impl Runner {
         let taken = match step {
             Step::Work(limit) => self.work(limit).map(drop),
             Step::WaitMinutes(minutes) => self.wait(minutes),
-            Step::RaiseLevel if self.has_unrequested_rollout() => {
-                require(false, Promise::NothingReturnsUnasked, || {
-                    "an interrupted rollout has returned".into()
-                })
-            }
             Step::Failover => {
                 self.simulated.leading_since_ms = self.simulated.group.now;
                 let is_whole = self.simulated.group.reload();
@@ -114,19 +102,6 @@ impl Runner {
         taken
     }
 
-    /// The model would see this fault of the released level only when it reaches a node.
-    fn has_unrequested_rollout(&self) -> bool {
-        let state = self.simulated.group.state();
-        state.latest_rollout(&fleet()).is_some_and(|rollout| {
-            let mut requested = self
-                .model
-                .entries
-                .iter()
-                .map(|entry| rollout_of(state, entry.receipt));
-            rollout.is_in_progress() && !requested.any(|id| id == Some(rollout.id))
-        })
-    }
-
     fn report(&mut self, event: &Event) -> Taken {
         let known = self.model.entries.len();
         self.model.acknowledge(event);
@@ -135,7 +110,6 @@ impl Runner {
             .entries
             .get(known)
             .and_then(|entry| entry.receipt.change)
-            && !self.model.is_released
         {
             require(
                 self.used_ids.insert(id),
@@ -177,9 +151,7 @@ impl Runner {
                 "the leader never comes to rest".into()
             })?;
             self.model.check_at_rest()?;
-            if !self.model.is_released {
-                self.promotion.check(&self.simulated.group)?;
-            }
+            self.promotion.check(&self.simulated.group)?;
             if passed >= minutes {
                 return Ok(());
             }
@@ -342,7 +314,7 @@ impl Runner {
         match step {
             Step::SetPolicy(policy) => {
                 self.model.set_policy(policy);
-                let policy = policy.to_stored(group.state().meta().feature_level);
+                let policy = policy.to_stored();
                 group.must(Command::SetPolicy {
                     fleet: fleet(),
                     policy,
@@ -382,7 +354,6 @@ impl Runner {
             }
             Step::SetTraffic(has_traffic) => self.simulated.is_quiet = !has_traffic,
             Step::Prune => {
-                self.model.prune();
                 group.must(Command::PruneVersions {
                     fleet: fleet(),
                     keep: MIN_KEEP_VERSIONS,
@@ -397,16 +368,6 @@ impl Runner {
                 ));
             }
             Step::RestoreBackup => self.restore_backup(),
-            Step::RaiseLevel => {
-                // A backup from before would undo the raise.
-                self.backup = None;
-                self.model.raise_level();
-                group.must(Command::RaiseFeatureLevel {
-                    level: FEATURE_LEVEL,
-                    by,
-                });
-                add_production(group);
-            }
             _ => {}
         }
     }

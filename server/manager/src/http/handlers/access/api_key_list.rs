@@ -53,7 +53,7 @@ enum KeyOrder {
 /// List a fleet's API keys
 ///
 /// The keys in the fleet's configuration are not listed. A change of their usage alone does not end a blocking read.
-/// With `order` or a period, the newest key of each name has the `recent` counts, which needs feature level 14.
+/// With `order` or a period, the newest key of each name has the `recent` counts.
 #[utoipa::path(
     get,
     path = "/v1/fleets/{fleet}/api-keys",

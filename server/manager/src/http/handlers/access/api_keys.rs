@@ -128,7 +128,7 @@ fn new_key_response(
 
 /// Create an API key
 ///
-/// The key is in this response only; the group stores its hash. Needs feature level 12.
+/// The key is in this response only; the group stores its hash.
 #[utoipa::path(
     post,
     path = "/v1/fleets/{fleet}/api-keys",
@@ -202,8 +202,7 @@ pub async fn rotate(
 
 /// Change an API key's roles
 ///
-/// Changes all valid keys with this name. A stream or WebSocket is closed if its endpoint accepts none of the new roles. Needs
-/// feature level 14.
+/// Changes all valid keys with this name. A stream or WebSocket is closed if its endpoint accepts none of the new roles.
 #[utoipa::path(
     put,
     path = "/v1/fleets/{fleet}/api-keys/{name}/roles",

@@ -91,7 +91,7 @@ pub async fn list(
 /// Revoke the tokens whose claim has a value
 ///
 /// Every endpoint with `auth/validator` rejects them, and their WebSockets and streams are closed. Adding a revocation again can
-/// extend it, but never shortens it. Needs feature level 12.
+/// extend it, but never shortens it.
 #[utoipa::path(
     post,
     path = "/v1/fleets/{fleet}/revocations",

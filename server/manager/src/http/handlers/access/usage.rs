@@ -12,8 +12,8 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    CATALOG_LEVEL, ClusterState, CommandError, CountedEndpoint, Day, DayRange, FleetName,
-    KeyActivity, UsageCounts, UsageKind, WatchTopic,
+    ClusterState, CommandError, CountedEndpoint, Day, DayRange, FleetName, KeyActivity,
+    UsageCounts, UsageKind, WatchTopic,
 };
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
@@ -52,17 +52,6 @@ pub struct PeriodQuery {
 impl PeriodQuery {
     /// The period, as far as usage is stored for it.
     pub fn resolve(&self, state: &ClusterState) -> Result<DayRange, ApiError> {
-        let level = state.meta().feature_level;
-        if level < CATALOG_LEVEL {
-            let detail = format!(
-                "usage by day needs feature level {CATALOG_LEVEL}, and the group has {level}: upgrade all managers, then raise it"
-            );
-            return Err(ApiError::new(
-                axum::http::StatusCode::CONFLICT,
-                "feature-level",
-                detail,
-            ));
-        }
         let now = group_time_ms(state);
         let last = parse_day("to", self.to.as_deref())?.unwrap_or(Day::of(now));
         let max_days = UsageKind::Totals.retention_days();
@@ -140,7 +129,7 @@ pub fn to_api_counts(counts: UsageCounts) -> api::UsageCounts {
 
 /// Get an API key's requests by day and by endpoint
 ///
-/// Needs feature level 14. Days are retained for 400 days and endpoints for 30, unless the budget is short.
+/// Days are retained for 400 days and endpoints for 30, unless the budget is short.
 #[utoipa::path(
     get,
     path = "/v1/fleets/{fleet}/api-keys/{name}/usage",
@@ -211,7 +200,7 @@ fn describe_activity(
     }
 }
 
-/// The busiest `limit` callers of each endpoint. It is empty below feature level 14.
+/// The busiest `limit` callers of each endpoint.
 pub fn describe_callers(
     state: &ClusterState,
     fleet: &FleetName,
@@ -219,7 +208,7 @@ pub fn describe_callers(
     limit: usize,
 ) -> BTreeMap<CountedEndpoint, api::EndpointCallers> {
     let mut described = BTreeMap::new();
-    if endpoints.is_empty() || state.meta().feature_level < CATALOG_LEVEL {
+    if endpoints.is_empty() {
         return described;
     }
     let range = Day::of(group_time_ms(state)).last(UsageKind::Callers.retention_days());
@@ -271,7 +260,7 @@ enum ExportDetail {
 /// Export the usage of a fleet's API keys as CSV
 ///
 /// Has one row for each day and key with requests. A name that a spreadsheet would read as a number, a date or a formula begins
-/// with `'`. Needs feature level 14.
+/// with `'`.
 #[utoipa::path(
     get,
     path = "/v1/fleets/{fleet}/api-key-usage",

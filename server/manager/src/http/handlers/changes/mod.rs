@@ -38,7 +38,7 @@ use crate::{
         write,
     },
     propose::CommittedWrite,
-    publishing::{AdmissionError, PublishError, queue_command, require_fleet},
+    publishing::require_fleet,
 };
 
 pub use request::{ChangeQuery, RequestQueries};
@@ -102,7 +102,7 @@ fn page_key(change: &Change) -> u64 {
 
 /// List changes, newest first
 ///
-/// Each owner retains its newest 20 that have an outcome. Below feature level 14 only teams' changes are listed.
+/// Each owner retains its newest 20 that have an outcome.
 #[utoipa::path(
     get,
     path = "/v1/fleets/{fleet}/changes",
@@ -157,8 +157,6 @@ pub async fn show(
 }
 
 /// Get an owner's last commit and serving change
-///
-/// Needs feature level 14.
 #[utoipa::path(
     get,
     path = "/v1/fleets/{fleet}/owner",
@@ -180,9 +178,6 @@ pub async fn owner(
     let state = &view.state;
     let owner = Owner::from(team.clone());
     state.ensure_owner(&fleet, &owner)?;
-    if !state.has_change_level() {
-        return Err(PublishError::from(AdmissionError::ChangeLevel("an owner's history")).into());
-    }
     let id_of = |change: &Arc<Change>| change.id.to_string();
     let body = api::Owner {
         team,
@@ -232,7 +227,7 @@ pub struct Rejection {
 
 /// Reject a change that awaits approval
 ///
-/// Its content is then refused until it is published with `retry`. Needs feature level 14.
+/// Its content is then refused until it is published with `retry`.
 #[utoipa::path(
     post,
     path = "/v1/fleets/{fleet}/changes/{change}/reject",
@@ -310,8 +305,7 @@ async fn decide<Body: serde::Serialize>(
 ) -> Result<Response, ApiError> {
     let state = linearizable(api, request_deadline(headers)?).await?.state;
     caller.require_owner(Some(&fleet), state.change(&fleet, id)?.owner().team())?;
-    let command = queue_command(&state, &fleet, decision(id, caller.name.clone()));
-    let command = command.map_err(PublishError::<ApiError>::from)?;
+    let command = decision(id, caller.name.clone()).in_fleet(&fleet);
     let fingerprint = [caller.origin.request.as_bytes()];
     let written = write::propose(api, caller, headers, &fingerprint, command).await?;
     let body = present(

@@ -101,7 +101,7 @@ impl RequestQueries {
             commit: parse_commit(&change)?,
             message: change.message,
             options,
-            judge: judge.into_options(api)?,
+            judge: judge.into_options()?,
             is_retry: change.retry == Some(true),
             repetition,
             ..ChangeRequest::new(ChangeKind::Publish(owner), &caller.name)

@@ -113,7 +113,7 @@ pub struct UndoQuery {
 
 /// Undo the platform's last change at once
 ///
-/// The teams' endpoints stay. If the change is pending, it ends. Needs feature level 14.
+/// The teams' endpoints stay. If the change is pending, it ends.
 #[utoipa::path(
     post,
     path = "/v1/fleets/{fleet}/platform/rollback",

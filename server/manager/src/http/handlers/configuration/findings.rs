@@ -71,16 +71,9 @@ pub fn to_api_prediction(prediction: &Prediction) -> api::Prediction {
     }
 }
 
-/// Below the feature level of changes the prediction is not exact, and is left out.
-pub fn check_response(
-    prediction: &Prediction,
-    is_exact: bool,
-    query: &ConfigCheckQuery,
-) -> Response {
+pub fn check_response(prediction: &Prediction, query: &ConfigCheckQuery) -> Response {
     let mut checked = to_api_report(&prediction.warnings);
-    if is_exact {
-        checked.prediction = Some(to_api_prediction(prediction));
-    }
+    checked.prediction = Some(to_api_prediction(prediction));
     let body = if query.summary {
         CheckOutput::WithSummary(checked)
     } else {

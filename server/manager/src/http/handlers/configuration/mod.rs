@@ -15,7 +15,7 @@ use axum::{
     response::Response,
 };
 use krakend_api as api;
-use krakend_domain::{ClusterState, Owner, VersionRecord, WatchTopic};
+use krakend_domain::{Owner, VersionRecord, WatchTopic};
 use krakend_raft::StateView;
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -265,10 +265,7 @@ pub async fn check(
         allow_warnings: admission.allow_warnings,
     };
     match publishing::check(&context, &draft, caller.may_see_clients(&fleet)).await {
-        Ok(prediction) => {
-            let is_exact = api.group.inspect(ClusterState::has_change_level);
-            Ok(findings::check_response(&prediction, is_exact, &query))
-        }
+        Ok(prediction) => Ok(findings::check_response(&prediction, &query)),
         Err(error) => Err(response::explain(&api, fleet, error).await),
     }
 }

@@ -66,9 +66,6 @@ impl From<PublishError<Self>> for ApiError {
         match error {
             PublishError::Admission(error) => {
                 let (status, kind) = match error {
-                    AdmissionError::FeatureLevel { .. } | AdmissionError::ChangeLevel(_) => {
-                        (StatusCode::CONFLICT, "feature-level")
-                    }
                     AdmissionError::MissingCapability { .. }
                     | AdmissionError::IgnoredByKrakend { .. }
                     | AdmissionError::CommunityEdition { .. } => {

@@ -45,7 +45,7 @@ const MAX_CALLERS: usize = 1_000;
 
 /// List the endpoints that a fleet serves
 ///
-/// Includes those without requests. Histories, and last requests of over a day ago, need feature level 14.
+/// Includes those without requests.
 #[utoipa::path(
     get,
     path = "/v1/fleets/{fleet}/endpoints",

@@ -16,7 +16,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
-use krakend_domain::{IDENTITY_LEVEL, WatchTopic};
+use krakend_domain::WatchTopic;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -157,10 +157,9 @@ pub async fn apply(
     removal::ensure_confirmed(&headers, &plan.changes.consequences)?;
     // A repeated request plans only what is left to do, so it needs no key.
     headers.remove("idempotency-key");
-    let has_preconditions = api.group.inspect(|state| state.meta().feature_level) >= IDENTITY_LEVEL;
     let total = plan.steps.len();
     for (done, step) in plan.steps.into_iter().enumerate() {
-        let precondition = has_preconditions.then_some(step.precondition);
+        let precondition = Some(step.precondition);
         let written =
             write::submit_if(&api, &caller, &headers, &[], precondition, step.command).await;
         if let Err(error) = written {

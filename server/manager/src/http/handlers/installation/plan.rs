@@ -363,13 +363,6 @@ impl Planner<'_> {
         if self.state.revision(&resource) == revision {
             return Ok(());
         }
-        let needed_level = entry.command.needs_level();
-        if needed_level > self.state.meta().feature_level {
-            let reason = format!(
-                "this needs feature level {needed_level}: upgrade every manager, then run `feature-level raise`"
-            );
-            return Err(invalid(&place, reason));
-        }
         self.consequences
             .extend(removal::consequences(&before, &self.state, &resource));
         self.steps.push(Step {

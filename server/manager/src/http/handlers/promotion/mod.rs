@@ -42,10 +42,7 @@ use crate::{
         read::linearizable,
         server::workers::run_blocking,
     },
-    publishing::{
-        self, AdmissionError, FleetComposer, PromotedDraft, Promotion, PromotionError,
-        PublishError, TeamDraft,
-    },
+    publishing::{self, FleetComposer, PromotedDraft, Promotion, PromotionError, TeamDraft},
 };
 
 const BODY_SHAPE: &str = "{\"from\": fleet, \"team\"?, \"source_digest\"?, \"variables\"?}";
@@ -99,9 +96,6 @@ async fn prepare(
     promotion: Promotion,
 ) -> Result<(ClusterState, PromotedDraft), ApiError> {
     let state = linearizable(api, request_deadline(headers)?).await?.state;
-    if !state.has_change_level() {
-        return Err(PublishError::from(AdmissionError::ChangeLevel("a promotion")).into());
-    }
     let from = promotion.from.clone();
     let promoted = run_blocking(move || promotion.to_draft(&state)).await??;
     check_document_size(api, &promoted.draft.body)?;
@@ -131,7 +125,7 @@ async fn prepare(
 /// Submit the source that another fleet serves
 ///
 /// It gets this fleet's variables, and is then an ordinary publication of its owner. The caller must also have the permission
-/// `inspect` for that owner in `from`. `commit` names the commit that you expect `from` to serve. Needs feature level 14.
+/// `inspect` for that owner in `from`. `commit` names the commit that you expect `from` to serve.
 #[utoipa::path(
     post,
     path = "/v1/fleets/{fleet}/promotions",

@@ -63,7 +63,7 @@ pub async fn show(FleetPath(fleet): FleetPath, read: ResourceRead) -> Result<Res
 
 /// Admit only sources that have served in another fleet
 ///
-/// Any other publication gets 409 `unproven-source`. Going back, `now` and `override` are exempt. Needs feature level 14.
+/// Any other publication gets 409 `unproven-source`. Going back, `now` and `override` are exempt.
 #[utoipa::path(
     put,
     path = "/v1/fleets/{fleet}/policy/promotion",

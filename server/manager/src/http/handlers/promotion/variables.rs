@@ -87,7 +87,7 @@ pub async fn show(FleetPath(fleet): FleetPath, read: ResourceRead) -> Result<Res
 /// Replace a fleet's variables
 ///
 /// Nothing that serves changes: each owner gets the values with its next publication or promotion. Under an enforced policy only an
-/// admin can change them. Needs feature level 14.
+/// admin can change them.
 #[utoipa::path(
     put,
     path = "/v1/fleets/{fleet}/variables",

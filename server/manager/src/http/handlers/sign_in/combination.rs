@@ -61,7 +61,7 @@ pub async fn show(read: ResourceRead) -> Result<Response, ApiError> {
 
 /// Set whether the rights of sign-in rules add up
 ///
-/// People gain rights at their next sign-in, and lose them at once. Needs feature level 14.
+/// People gain rights at their next sign-in, and lose them at once.
 #[utoipa::path(
     put,
     path = "/v1/sign-in/rule-combination",

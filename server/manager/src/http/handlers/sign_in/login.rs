@@ -57,7 +57,7 @@ pub async fn poll(
 
 /// Confirm a command line's login
 ///
-/// Its token gets the caller's name and rights, and expires with the caller's session. Needs feature level 13.
+/// Its token gets the caller's name and rights, and expires with the caller's session.
 #[utoipa::path(
     put,
     path = "/v1/sign-in/logins/{key}",

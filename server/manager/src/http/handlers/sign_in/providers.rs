@@ -100,7 +100,7 @@ pub async fn show(Path(name): Path<String>, read: ResourceRead) -> Result<Respon
 
 /// Add or replace a sign-in provider
 ///
-/// A change ends the tokens that were issued under its rules. Needs feature level 13.
+/// A change ends the tokens that were issued under its rules.
 #[utoipa::path(
     put,
     path = "/v1/sign-in/providers/{name}",

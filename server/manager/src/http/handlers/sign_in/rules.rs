@@ -87,7 +87,7 @@ pub async fn show(Path(name): Path<String>, read: ResourceRead) -> Result<Respon
 
 /// Add or replace a sign-in rule
 ///
-/// A change ends the tokens that were issued under it. Needs feature level 13.
+/// A change ends the tokens that were issued under it.
 #[utoipa::path(
     put,
     path = "/v1/sign-in/rules/{name}",

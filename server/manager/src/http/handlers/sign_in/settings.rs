@@ -39,7 +39,7 @@ pub async fn show(read: ResourceRead) -> Result<Response, ApiError> {
 
 /// Replace the group-wide settings for tokens
 ///
-/// Only managers of 0.4.0 follow them. Needs feature level 13.
+/// Only managers of 0.4.0 follow them.
 #[utoipa::path(
     put,
     path = "/v1/access-settings",

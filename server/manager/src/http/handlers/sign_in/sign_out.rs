@@ -39,7 +39,7 @@ fn find_person(state: &ClusterState, name: &str) -> Result<Identity, ApiError> {
 
 /// End a person's sessions, and list or revoke the tokens that the person has made
 ///
-/// Remove the person at the provider first, or they can sign in again. Needs feature level 14.
+/// Remove the person at the provider first, or they can sign in again.
 #[utoipa::path(
     post,
     path = "/v1/sign-outs",

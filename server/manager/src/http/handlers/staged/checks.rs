@@ -67,7 +67,6 @@ fn retain_hidden(request: &mut api::ExternalCheckRequest, stored: &ExternalCheck
 /// Add or replace an external check
 ///
 /// The leader runs the check during each verification window of the fleet's staged rollouts, including one that is in progress.
-/// Needs feature level 12.
 #[utoipa::path(
     put,
     path = "/v1/fleets/{fleet}/policy/checks/{name}",

@@ -48,7 +48,7 @@ pub async fn show(FleetPath(fleet): FleetPath, read: ResourceRead) -> Result<Res
 /// Enforce a fleet's policy
 ///
 /// A request that would weaken the policy then gets 403 `policy-enforced`, unless an admin gives a reason in `override`. Aborting,
-/// and rolling back to the previous version, always work at once. Needs feature level 13.
+/// and rolling back to the previous version, always work at once.
 #[utoipa::path(
     put,
     path = "/v1/fleets/{fleet}/policy/enforcement",

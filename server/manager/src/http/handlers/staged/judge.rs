@@ -5,15 +5,13 @@ use std::str::FromStr;
 use axum::{body::Bytes, response::Response};
 use krakend_api as api;
 use krakend_domain::{
-    Command, ExpectedFinding, FindingKind, JUDGE_LEVEL, JudgeOptions, JudgeSettings, PolicyError,
-    ResourceKey,
+    Command, ExpectedFinding, JudgeOptions, JudgeSettings, PolicyError, ResourceKey,
 };
 use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::options::bad_policy;
 use crate::http::{
-    ApiContext,
     body::parse_json_object,
     openapi::common,
     path::FleetPath,
@@ -23,7 +21,7 @@ use crate::http::{
 
 const PPM_PER_POINT: f64 = 10_000.0;
 
-/// Query parameters that configure the judge for one rollout. They need feature level 12.
+/// Query parameters that configure the judge for one rollout.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct JudgeOptionsQuery {
@@ -51,16 +49,8 @@ pub struct JudgeOptionsQuery {
 }
 
 impl JudgeOptionsQuery {
-    /// Drops the declarations of findings that the group's feature level does not have yet, but keeps what they imply.
-    pub fn into_options(self, api: &ApiContext) -> Result<JudgeOptions, ApiError> {
-        let mut expected = parse_expectations(self.expect.as_deref())?;
-        let level = api.group.inspect(|state| state.meta().feature_level);
-        for finding in &mut expected {
-            if finding.kind == FindingKind::LostProtection && finding.kind.needs_level() > level {
-                finding.kind = FindingKind::RejectionsGone;
-            }
-        }
-        expected.retain(|finding| finding.kind.needs_level() <= level.max(JUDGE_LEVEL));
+    pub fn into_options(self) -> Result<JudgeOptions, ApiError> {
+        let expected = parse_expectations(self.expect.as_deref())?;
         let options = JudgeOptions {
             expected,
             settings: parse_settings(&api::JudgeSettings {
@@ -142,7 +132,7 @@ pub fn to_api_settings(settings: &JudgeSettings) -> api::JudgeSettings {
 
 /// Replace the thresholds and exclusions of a fleet's judge
 ///
-/// `{}` restores the defaults. A rollout in progress keeps its settings. Needs feature level 12.
+/// `{}` restores the defaults. A rollout in progress keeps its settings.
 #[utoipa::path(
     put,
     path = "/v1/fleets/{fleet}/policy/judge",

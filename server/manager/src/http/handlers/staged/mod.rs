@@ -101,7 +101,7 @@ pub async fn show(
 /// Restart all gateways of a fleet, or switch them to the other engine
 ///
 /// Follows the fleet's policy. Without one of its own, it updates one node at a time. A switch to KrakenD gets 409
-/// `undeclared-loss` unless `expect` covers the protections that KrakenD CE ignores. Needs feature level 11.
+/// `undeclared-loss` unless `expect` covers the protections that KrakenD CE ignores.
 #[utoipa::path(
     post,
     path = "/v1/fleets/{fleet}/rollouts",
@@ -123,7 +123,7 @@ pub async fn begin(
     let (fleet, rollout_options) = (fleet.clone(), rollout_options.into_options(&caller)?);
     let params: api::RolloutRequest =
         parse_json(&body, "{} or {\"gateway\": \"krakend\" | \"embedded\"}")?;
-    let judge_options = judge_options.into_options(&api)?;
+    let judge_options = judge_options.into_options()?;
     if params.gateway == Some(api::GatewayKind::Krakend) {
         let context = HttpPublishContext::new(&api, &caller, &headers);
         admit_change_to_krakend(&context, &fleet, &rollout_options, &judge_options).await?;
@@ -232,7 +232,7 @@ async fn steer(
     let caller = caller.with_override(rollout_options.override_reason.as_deref())?;
     let (rollout_options, judge_options) = (
         rollout_options.into_options(&caller)?,
-        judge_options.into_options(&api)?,
+        judge_options.into_options()?,
     );
     let accept = accept.accept.unwrap_or(false);
     let mut options_fingerprint = options::fingerprint(&rollout_options, &judge_options);

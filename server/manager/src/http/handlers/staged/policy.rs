@@ -75,7 +75,6 @@ pub async fn show(FleetPath(fleet): FleetPath, read: ResourceRead) -> Result<Res
 /// Replace a fleet's rollout policy
 ///
 /// `{"canary": "0", "batches": "rest", "verify_s": 0}` sends versions to all nodes at once. A rollout in progress keeps its rules.
-/// Needs feature level 11.
 #[utoipa::path(
     put,
     path = "/v1/fleets/{fleet}/policy",
@@ -126,7 +125,7 @@ pub async fn remove(
 /// Freeze a fleet
 ///
 /// Publications, restarts and gateway changes are rejected with 409 `frozen`, unless they come from a browser session or set
-/// `attended` or `now`. Rollbacks are always allowed, and a rollout in progress continues. Needs feature level 11.
+/// `attended` or `now`. Rollbacks are always allowed, and a rollout in progress continues.
 #[utoipa::path(
     put,
     path = "/v1/fleets/{fleet}/freeze",

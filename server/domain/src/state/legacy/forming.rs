@@ -7,23 +7,21 @@
 
 use std::sync::Arc;
 
-use super::{ApplyTransaction, ClusterState, membership::WINDOW_RETENTION_MS};
-use crate::{
-    FleetName, NodeId, PackedWindow, RELEASED_LEVEL, RecordKey, StatisticsSample, WindowKey,
-};
+use crate::state::{ApplyTransaction, ClusterState, membership::WINDOW_RETENTION_MS};
+use crate::{ApplyRule, FleetName, NodeId, PackedWindow, RecordKey, StatisticsSample, WindowKey};
 
 /// Maximum number of legacy windows that each statistics entry or tick migrates.
 const MAX_MIGRATED_PER_ENTRY: usize = 32;
 
 impl ClusterState {
     /// Whether the group is still below the first release's feature level.
-    pub fn is_forming(&self) -> bool {
-        self.meta.feature_level < RELEASED_LEVEL
+    pub(crate) fn is_forming(&self) -> bool {
+        !self.has_rule(ApplyRule::Formed)
     }
 }
 
 impl ApplyTransaction<'_> {
-    pub(super) fn add_to_legacy_window(
+    pub(in crate::state) fn add_to_legacy_window(
         &mut self,
         fleet: &FleetName,
         node_id: NodeId,
@@ -40,7 +38,7 @@ impl ApplyTransaction<'_> {
     }
 
     /// Migrates one batch of legacy windows to the current format, once the feature level has been raised.
-    pub(super) fn migrate_legacy_windows(&mut self) {
+    pub(in crate::state) fn migrate_legacy_windows(&mut self) {
         if self.state.is_forming() || self.state.legacy_windows.is_empty() {
             return;
         }
@@ -59,7 +57,7 @@ impl ApplyTransaction<'_> {
         }
     }
 
-    pub(super) fn prune_legacy_windows(&mut self) {
+    pub(in crate::state) fn prune_legacy_windows(&mut self) {
         let cutoff = self.now.saturating_sub(WINDOW_RETENTION_MS);
         let expired = self
             .state
