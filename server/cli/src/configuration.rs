@@ -124,7 +124,7 @@ pub enum ConfigCommand {
         /// Undo this change, which serves, although it is not its owner's last
         #[arg(long, value_name = "ID", requires = "owner")]
         change: Option<ChangeId>,
-        /// Roll back even if the newest version is healthy, or an undo drops a protection; only needed at a terminal
+        /// Roll back even if the newest version is healthy, or an undo drops a protection or locks callers out; only needed at a terminal
         #[arg(short, long)]
         yes: bool,
         #[command(flatten)]

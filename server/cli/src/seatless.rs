@@ -1,4 +1,5 @@
-//! Waits for the nodes without a seat. They take no part in a rollout, and get its version at the end.
+//! Waits for what a completed rollout does not prove: that a node has come up at all, and that the
+//! nodes without a seat have its version, which they get at the end.
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +16,7 @@ use crate::{
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Returns once every node without a seat serves this version or a later one.
+/// Returns once the fleet has a node, and every node without a seat serves this version or a later one.
 ///
 /// # Errors
 /// One of them refuses the version, or lacks it at the deadline.
@@ -58,7 +59,14 @@ fn is_not_found(error: &anyhow::Error) -> bool {
 fn verdict(rollout: &api::Rollout, has_expired: bool) -> Option<anyhow::Result<()>> {
     let version = rollout.version;
     if rollout.waiting_for_seat.is_empty() {
-        return Some(Ok(()));
+        if rollout.progress.total > 0 || rollout.outcome.is_some() {
+            return Some(Ok(()));
+        }
+        let fleet = &rollout.fleet;
+        let text = format!(
+            "the wait timed out, and no node of fleet {fleet} came up, so v{version} is untested: see `nodes --fleet {fleet}`"
+        );
+        return has_expired.then(|| Err(ExitCodeError::with_code(EXIT_TIMEOUT, text)));
     }
     for node in &rollout.nodes {
         if let Some(refusal) = &node.refusal
@@ -88,9 +96,22 @@ mod tests {
     use super::*;
 
     fn exit_code(waiting: &[&str], refusal: Option<&str>, has_expired: bool) -> Option<u8> {
+        exit_code_with_nodes(1, waiting, refusal, has_expired)
+    }
+
+    fn exit_code_with_nodes(
+        total: u32,
+        waiting: &[&str],
+        refusal: Option<&str>,
+        has_expired: bool,
+    ) -> Option<u8> {
+        let progress = api::RolloutProgress {
+            total,
+            ..api::RolloutProgress::default()
+        };
         let rollout = json!({
             "fleet": "shop", "version": 2, "digest": "", "state": "complete", "published_at": "",
-            "progress": api::RolloutProgress::default(), "waiting_for_seat": waiting,
+            "progress": progress, "waiting_for_seat": waiting,
             "nodes": [{"id": "", "name": "a", "node_state": "active", "state": "pending", "refusal": refusal}],
         });
         let rollout = serde_json::from_value(rollout).expect("a rollout");
@@ -107,5 +128,11 @@ mod tests {
         assert_eq!(exit_code(&["a"], None, true), Some(EXIT_TIMEOUT));
         assert_eq!(exit_code(&["a"], Some("no"), false), Some(EXIT_REFUSED));
         assert_eq!(exit_code(&["b"], Some("no"), false), None);
+    }
+
+    #[test]
+    fn a_wait_in_a_fleet_without_nodes_times_out() {
+        assert_eq!(exit_code_with_nodes(0, &[], None, false), None);
+        assert_eq!(exit_code_with_nodes(0, &[], None, true), Some(EXIT_TIMEOUT));
     }
 }

@@ -128,3 +128,21 @@ async fn wait_for_sources(stages: &TestFleet, text: &str) -> Result<()> {
     )
     .await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wait_fails_for_a_staged_version_that_was_undone_or_that_no_node_serves() -> Result<()> {
+    let mut fleet = TestFleet::start(1).await?;
+    let flags = "--batches each:1 --verify 0s --wait";
+    fleet.publish(&fleet.document("second"), flags, 0).await?;
+    fleet.run("config rollback --platform --wait", 0).await?;
+    assert_contains(&fleet.run("config wait 2", 5).await?, &["by a rollback"]);
+
+    fleet.publish(&fleet.document("third"), flags, 0).await?;
+    for node in 0..crate::test_fleet::NODES {
+        fleet.pool.terminate(node).await?;
+    }
+    for line in ["config wait --timeout 2s", "queue wait p4 --timeout 2s"] {
+        assert_contains(&fleet.run(line, 4).await?, &["untested"]);
+    }
+    Ok(())
+}

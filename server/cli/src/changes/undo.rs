@@ -22,7 +22,7 @@ pub struct UndoRequest<'a> {
     pub team: Option<&'a str>,
     pub change: Option<ChangeId>,
     pub message: String,
-    /// Whether a user at a terminal sees the diff first, and confirms a lost protection.
+    /// Whether a user at a terminal sees the diff first, and confirms a loss.
     pub is_interactive: bool,
 }
 
@@ -123,7 +123,9 @@ impl UndoPreview {
     /// Returns the change that was shown, so that no later one is undone in its place.
     fn confirm(self) -> anyhow::Result<ChangeId> {
         print_stderr!("{}", format_diff(&self.diff));
-        if !self.diff.lost_protections.is_empty() && !prompt::confirm("Roll back anyway?")? {
+        let mut consequences = self.diff.consequences.iter();
+        let has_loss = consequences.any(|consequence| consequence.kind.starts_with("lost-"));
+        if has_loss && !prompt::confirm("Roll back anyway?")? {
             return Err(ExitCodeError::with_code(1, "nothing was rolled back"));
         }
         Ok(self.change)

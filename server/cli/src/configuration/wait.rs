@@ -60,15 +60,8 @@ async fn final_verdict(
 ) -> anyhow::Result<anyhow::Result<String>> {
     let Some(id) = staged_id(rollout) else {
         warn_about_uncounted_nodes(rollout, output);
-        if rollout.outcome == Some(api::RolloutOutcome::Superseded) {
-            // Exit as superseded rather than refused, because a pipeline would react to a refusal with another rollback.
-            let text = format!("v{} was replaced by a rollback", rollout.version);
-            return Ok(Err(ExitCodeError::with_code(EXIT_SUPERSEDED, text)));
-        }
-        return Ok(verdict(
-            rollout,
-            deadline.timeout.unwrap_or(UNSTAGED_TIMEOUT),
-        ));
+        let timeout = deadline.timeout.unwrap_or(UNSTAGED_TIMEOUT);
+        return Ok(ensure_not_undone(rollout).and_then(|()| verdict(rollout, timeout)));
     };
     let last = staged::follow(client, &rollout.fleet, id, deadline, output).await?;
     if let Ok(newer) = client
@@ -77,12 +70,22 @@ async fn final_verdict(
     {
         *rollout = newer;
     }
-    let outcome = staged::verdict(&last.summary, deadline);
+    let outcome = staged::verdict(&last.summary, deadline)
+        .and_then(|text| ensure_not_undone(rollout).map(|()| text));
     if outcome.is_ok() {
         warn_about_uncounted_nodes(rollout, output);
     }
     rollout.staged = Some(last.summary);
     Ok(outcome)
+}
+
+/// Fails as superseded rather than refused, because a pipeline would react to a refusal with another rollback.
+fn ensure_not_undone(rollout: &api::Rollout) -> anyhow::Result<()> {
+    if rollout.outcome != Some(api::RolloutOutcome::Superseded) {
+        return Ok(());
+    }
+    let text = format!("v{} was replaced by a rollback", rollout.version);
+    Err(ExitCodeError::with_code(EXIT_SUPERSEDED, text))
 }
 
 /// Aborts the rollout of this version, never another's. Returns how it ended, or `None` if there was nothing to abort.

@@ -272,7 +272,7 @@ fn outcome(
     rollout: &api::Rollout,
 ) -> Option<api::RolloutOutcome> {
     use api::RolloutOutcome::{Failed, Served, Superseded};
-    let status = state.version_status(fleet, rollout.version);
+    let status = state.listed_status(state.version(fleet, rollout.version)?);
     match staged_rollout(state, fleet, rollout.version) {
         Some(staged) if staged.is_in_progress() => return None,
         Some(staged) if staged.has_failed() => return Some(Failed),
