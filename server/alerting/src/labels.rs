@@ -63,9 +63,16 @@ pub fn matches_incident(
             .any(|labels| matchers.matches(labels))
 }
 
-fn owning_team<'s>(state: &'s ClusterState, key: &'s IncidentKey) -> Option<&'s String> {
+fn owning_team<'s>(state: &'s ClusterState, key: &'s IncidentKey) -> Option<&'s str> {
     let fleet = key.fleet.as_ref()?;
-    match &key.subject {
+    let team = match &key.subject {
+        // A regression has the cause of the team's failing endpoints, so the team must be able to respond to it too.
+        IncidentSubject::Rollout(id) if crate::AlarmKind::RolloutRegressed.is_kind_of(key) => {
+            let changes = state.changes_in(state.rollout(fleet, *id)?);
+            let mut teams = changes.map(|change| change.owner().team());
+            let first = teams.next()??;
+            return teams.all(|team| team == Some(first)).then_some(first);
+        }
         IncidentSubject::Team(name) | IncidentSubject::TeamChange { team: name, .. } => Some(name),
         IncidentSubject::Endpoint { path, .. } => state.team_of_path(fleet, path),
         IncidentSubject::Backend { host, .. } => state.team_of_host(fleet, host),
@@ -74,7 +81,8 @@ fn owning_team<'s>(state: &'s ClusterState, key: &'s IncidentKey) -> Option<&'s 
             state.team_of_objective(fleet, objective)
         }
         _ => None,
-    }
+    };
+    team.map(String::as_str)
 }
 
 /// Labels are fixed when an incident opens, because they are an alert's identity.
@@ -86,7 +94,7 @@ pub(crate) fn labels_at_opening(
     let mut labels = IncidentLabels::new();
     // An objective's own `team` label replaces this one.
     if let Some(team) = owning_team(state, key) {
-        labels.insert("team".into(), team.clone());
+        labels.insert("team".into(), team.into());
     }
     for (name, objective) in key.fleet.iter().flat_map(|fleet| state.objectives(fleet)) {
         let applies = match &key.subject {

@@ -128,13 +128,9 @@ impl FailureClass {
         let mut recovered_share = collapse
             .as_ref()
             .map_or(margin, |collapse| collapse.recovered_share);
-        // The incident's level includes the rejections that become 5xx, and their usual share is no outage.
         if self.outcomes == Outcomes::SERVER_ERRORS {
-            let rejected = subject
-                .span
-                .periods(subject.history, Outcomes::REJECTED_AS_5XX);
-            let usual = signals::median(signals::serving_shares(&rejected)).unwrap_or(0.0);
-            recovered_share = recovered_share.max(usual + (1.0 - usual) * margin);
+            let share = recovered_error_share(subject.span, subject.history, margin);
+            recovered_share = recovered_share.max(share);
         }
         let finding = detection.add_failures(Failures {
             kind: self.kind,
@@ -154,6 +150,18 @@ impl FailureClass {
             symptom.onset = Onset::within(ended_ms..ended_ms + MINUTE_MS);
         }
     }
+}
+
+/// The share below which server errors have ended. An incident's level includes the rejections that
+/// become 5xx, so their usual share comes on top of `margin`.
+pub(super) fn recovered_error_share(
+    span: &WindowSpan,
+    history: &[OutcomeCounts],
+    margin: f64,
+) -> f64 {
+    let rejected = span.periods(history, Outcomes::REJECTED_AS_5XX);
+    let usual = signals::median(signals::serving_shares(&rejected)).unwrap_or(0.0);
+    usual + (1.0 - usual) * margin
 }
 
 /// An endpoint, a backend, a node or the fleet, with its requests.

@@ -3,11 +3,11 @@
 use krakend_domain::{IncidentSeverity, IncidentSubject, IncidentValue, MINUTE_MS, RecoveryLevel};
 use krakend_format::integer;
 
-use super::endpoints::{FailureClass, Strictness, Subject};
+use super::endpoints::{FailureClass, Strictness, Subject, recovered_error_share};
 use super::signals::{self, BurnRule, Onset};
 use super::{Certainty, Detection, Failures, Finding, Symptom};
 use crate::AlarmKind;
-use crate::classify::{Outcome, Outcomes, Period, add_history};
+use crate::classify::{Outcome, OutcomeCounts, Outcomes, Period, add_history};
 
 /// The share of a fleet's requests whose loss is an outage at once.
 const OUTAGE_SHARE: f64 = 0.25;
@@ -85,14 +85,15 @@ pub(super) fn check(detection: &mut Detection<'_>) {
         class.check(detection, &subject);
     }
     if let Some(limit) = limits.fleet_error_rate {
-        let periods = detection.periods(&without_objective, Outcomes::SERVER_ERRORS);
-        let silenced = detection.maintenance.of_subject(&IncidentSubject::Fleet);
-        check_lasting_errors(detection, &silenced.excuse_all(&periods, MINUTE_MS), limit);
+        check_lasting_errors(detection, &without_objective, limit);
     }
     check_drop(detection);
 }
 
-fn check_lasting_errors(detection: &mut Detection<'_>, periods: &[Period], limit: f64) {
+fn check_lasting_errors(detection: &mut Detection<'_>, history: &[OutcomeCounts], limit: f64) {
+    let silenced = detection.maintenance.of_subject(&IncidentSubject::Fleet);
+    let counted = detection.periods(history, Outcomes::SERVER_ERRORS);
+    let periods = &silenced.excuse_all(&counted, MINUTE_MS);
     let rules = [
         BurnRule::fast(IncidentSeverity::Critical, limit.max(CRITICAL_SHARE)),
         BurnRule::fast(IncidentSeverity::Warning, limit),
@@ -109,13 +110,15 @@ fn check_lasting_errors(detection: &mut Detection<'_>, periods: &[Period], limit
         })
     });
     let Some(rule) = broken else { return };
+    let span = &detection.traffic.minutes.span;
+    let recovered_share = recovered_error_share(span, history, rule.share / 2.0);
     let finding = detection.add_failures(Failures {
         kind: AlarmKind::RequestsFailing,
         subject: IncidentSubject::Fleet,
         outcomes: Outcomes::SERVER_ERRORS,
         periods,
         endpoint: detection.worst_endpoint(Outcomes::SERVER_ERRORS, |_| true),
-        recovery: Some(signals::share_below(rule.share / 2.0)),
+        recovery: Some(signals::share_below(recovered_share)),
         certainty: Certainty::Certain,
         text: "requests fail",
     });

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use krakend_domain::{ChangeImpact, Millis, VersionRecord};
 
-use crate::{EndpointName, FleetContext};
+use crate::{EndpointName, FleetContext, RECENT_VERSIONS};
 
 impl FleetContext<'_> {
     /// The period in which nodes switched to a version. Each batch of a rollout can be the one whose
@@ -29,7 +29,12 @@ impl FleetContext<'_> {
         served_endpoint: Option<&EndpointName>,
         can_affect: impl Fn(&ChangeImpact) -> bool,
     ) -> Option<u64> {
-        let suspects = self.served_versions().filter(|version| {
+        let served = Vec::from_iter(self.served_versions().map(|version| version.number));
+        let recent = self.state.versions(self.fleet).take(RECENT_VERSIONS);
+        let suspects = recent.filter(|version| {
+            if !served.contains(&version.number) && !self.had_canary(version) {
+                return false;
+            }
             let arrival = self.arrival(version);
             if arrival.start >= onset.end || onset.start >= arrival.end {
                 return false;
@@ -44,6 +49,12 @@ impl FleetContext<'_> {
             can_affect(&self.configurations.impact(replaced, version))
         });
         suspects.last().map(|version| version.number)
+    }
+
+    /// A canary's failures are still in the statistics after its rollback.
+    fn had_canary(self, version: &VersionRecord) -> bool {
+        let rollout = self.state.rollout_of(self.fleet, version.number);
+        rollout.is_some_and(|rollout| rollout.members().any(|member| member.ordered.is_some()))
     }
 
     fn lacks_endpoint(self, version: &VersionRecord, endpoint: &EndpointName) -> bool {

@@ -80,6 +80,20 @@ fn an_outage_ends_although_a_third_of_the_requests_are_for_unknown_ids() {
 }
 
 #[test]
+fn a_fleet_s_lasting_errors_end_although_some_requests_are_for_unknown_ids() {
+    let unknown_ids = responses("/users", 500, 7).marked(EndpointSample::BACKEND_4XX_AS_500);
+    let usual = except([ok("/users"), unknown_ids]);
+    let mut failing = usual.clone();
+    failing.extend(PATHS.map(|path| responses(path, 500, 3)));
+    let mut leader = TestLeader::new();
+    leader.serve(20 * MINUTE_MS, &usual);
+    leader.serve(15 * MINUTE_MS, &failing);
+    leader.only_incident(AlarmKind::RequestsFailing);
+    leader.serve(10 * MINUTE_MS, &usual);
+    leader.assert_recovered();
+}
+
+#[test]
 fn a_scanner_is_no_outage_if_the_successes_fall_long_after_it_began() {
     let mut leader = TestLeader::new();
     let traffic = |served, scanned| {

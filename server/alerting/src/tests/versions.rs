@@ -231,6 +231,28 @@ fn a_canary_that_fails_is_one_page_that_names_its_version() {
 }
 
 #[test]
+fn a_canary_s_failures_are_blamed_on_its_version_after_its_rollback() {
+    let mut leader = TestLeader::new();
+    leader.serve(20 * MINUTE_MS, &healthy());
+    leader.start_canary(FindingKind::Slow);
+    let failing = responses("/users", 500, 200).with_failure(CallFailure::Status(500));
+    leader.serve(2 * MINUTE_MS, &except([failing.clone()]));
+    leader.apply(Command::SteerRollout {
+        fleet: fleet(),
+        id: leader.state.latest_rollout(&fleet()).unwrap().id,
+        action: krakend_domain::RolloutAction::Abort,
+        by: "admin".into(),
+        attended: true,
+    });
+    leader.acknowledge(1);
+    leader.serve(STEP_MS, &except([failing]));
+    let mut alarms = leader.alarms();
+    alarms.retain(|alarm| AlarmKind::EndpointFailing.is_kind_of(&alarm.observation.key));
+    let kinds = Vec::from_iter(alarms.iter().map(|alarm| alarm.causes[0].kind));
+    assert_eq!(kinds, [krakend_domain::CauseKind::Version]);
+}
+
+#[test]
 fn a_limit_that_a_version_makes_too_strict_pages() {
     let mut leader = TestLeader::new();
     leader.publish(changing("/users"));

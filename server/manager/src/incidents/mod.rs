@@ -85,7 +85,9 @@ impl<'a> IncidentView<'a> {
         let incident = updated.as_ref().unwrap_or(stored);
         let current = observation.and_then(|it| it.value);
         let subject = self.subject(&incident.key);
-        let silence = silence_of(self.state, incident, self.now);
+        // A recovering incident is judged by the silences of its last failure, which may have ended since.
+        let silence = silence_of(self.state, incident, self.now)
+            .filter(|silence| !incident.is_open() || silence.until_ms > self.now);
         let mut presented = api::Incident {
             request_filter: None,
             runbook_url: Some(krakend_handbook::runbook_url(&incident.key.kind)),
