@@ -106,6 +106,9 @@ pub struct RequestSearchResult {
     #[serde(default)]
     #[cfg_attr(feature = "openapi", schema(format = DateTime))]
     pub complete_from: Option<String>,
+    /// Whether the caller may see only the samples of its teams' endpoints.
+    #[serde(default)]
+    pub is_confined_to_teams: bool,
 }
 
 /// The calls of one endpoint to one backend that failed in the same way.

@@ -166,6 +166,9 @@ fn format_requests(list: &api::RequestSearchResult, fleet: &str) -> String {
             "No failed or slow request{since} matches in fleet {fleet}"
         ));
     }
+    if list.is_confined_to_teams {
+        lines.push("Requests to endpoints outside your teams are hidden".into());
+    }
     if list.has_more {
         lines.push("Older requests match too: narrow the search, or raise --limit".into());
     }

@@ -114,8 +114,8 @@ fn differences(old: &Value, new: &Value) -> Vec<(FindingKind, String)> {
             (None, Some(_)) => found.push((stricter, format!("gains {name}"))),
             (Some(_), None) => found.extend(looser.map(|it| (it, format!("loses {name}")))),
             (Some(old), Some(new)) if !is_same_value(old, new) => {
-                found.push((stricter, format!("changes {name} to reject more")));
-                found.extend(looser.map(|it| (it, format!("changes {name} to reject less"))));
+                found.push((stricter, format!("changes {name}, and may reject more")));
+                found.extend(looser.map(|it| (it, format!("changes {name}, and may reject less"))));
             }
             _ => {}
         }

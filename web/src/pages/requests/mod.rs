@@ -159,6 +159,9 @@ fn table(store: AppStore, list: &RequestSearchResult, selection: Selection) -> A
         (false, true) => "Older requests match too: narrow the search. ",
         (false, false) => "",
     };
+    let hidden = list
+        .is_confined_to_teams
+        .then_some("Requests to endpoints outside your teams are hidden. ");
     view! {
         <table class="table events-table requests-table" data-testid="requests">
             <thead><tr>
@@ -171,7 +174,7 @@ fn table(store: AppStore, list: &RequestSearchResult, selection: Selection) -> A
             </tr></thead>
             <tbody>{list.requests.iter().map(|it| row(store, it, selection)).collect_view()}</tbody>
         </table>
-        <div class="cell more-rows">{note} {missing_text(store, list.complete_from.as_deref())} " " {request_search::skipped_text(&list.skipped_nodes)}</div>
+        <div class="cell more-rows">{note} {hidden} {missing_text(store, list.complete_from.as_deref())} " " {request_search::skipped_text(&list.skipped_nodes)}</div>
     }
     .into_any()
 }

@@ -139,6 +139,7 @@ pub async fn list(
     }
     let result = search_requests(&api.nodes, &search).await?;
     Ok(Json(api::RequestSearchResult {
+        is_confined_to_teams: caller.is_team_member() && !search.query.prefixes.is_empty(),
         skipped_nodes: skipped_nodes(&result),
         complete_from: complete_from(&search, &result),
         has_more: result.has_more,
