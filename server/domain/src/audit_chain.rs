@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
-use imbl::OrdMap;
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::audit::AuditHashFormat;
-use crate::{
-    AuditActor, AuditAnchor, AuditChainError, AuditRecord, Digest, FleetName, Millis, RecordKey,
-};
+use crate::table::{Cell, Store, Table, ValueError, Versioned};
+use crate::{AuditActor, AuditAnchor, AuditChainError, AuditRecord, Digest, FleetName, Millis};
 
 /// A kind of audit record. Records of one kind never displace those of another. Append variants at
 /// the end: the position is the stored format.
@@ -39,20 +38,6 @@ impl AuditTrail {
             Self::Refusals => 5_000,
         }
     }
-
-    pub(crate) fn record_key(self, index: u64) -> RecordKey {
-        match self {
-            Self::Writes => RecordKey::Audit(index),
-            trail => RecordKey::TrailRecord(trail, index),
-        }
-    }
-
-    pub(crate) fn anchor_key(self) -> RecordKey {
-        match self {
-            Self::Writes => RecordKey::AuditAnchor,
-            trail => RecordKey::TrailAnchor(trail),
-        }
-    }
 }
 
 /// A request that a manager has observed, and records after responding to it.
@@ -70,8 +55,8 @@ pub struct ObservedRequest {
 /// The retained records of one trail, by log index.
 #[derive(Clone, Debug, Default)]
 pub struct AuditChain {
-    pub(crate) records: OrdMap<u64, Arc<AuditRecord>>,
-    pub(crate) anchor: AuditAnchor,
+    pub(crate) records: Table<u64, Arc<AuditRecord>, Versioned>,
+    pub(crate) anchor: Cell<AuditAnchor>,
 }
 
 impl AuditChain {
@@ -143,22 +128,70 @@ impl AuditChain {
         }
     }
 
-    /// Chains and stores a record. Returns the index of the record that it displaces.
+    /// Chains and stores a record. Beyond the limit, it displaces the oldest.
     pub(crate) fn append(
         &mut self,
         mut record: AuditRecord,
         format: AuditHashFormat,
         limit: usize,
-    ) -> Option<u64> {
+    ) {
         record.hash = record.chain_hash(&self.head(), format);
         self.records.insert(record.index, Arc::new(record));
-        if self.records.len() <= limit {
-            return None;
+        if self.records.len() > limit
+            && let Some((index, oldest)) = self.records.get_min().cloned()
+        {
+            self.records.remove(&index);
+            self.anchor.dropped += 1;
+            self.anchor.hash = oldest.hash;
         }
-        let (index, oldest) = self.records.get_min().cloned()?;
-        self.records.remove(&index);
-        self.anchor.dropped += 1;
-        self.anchor.hash = oldest.hash;
-        Some(index)
+    }
+}
+
+/// One chain for each [`AuditTrail`], in its order.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct AuditTrails(pub [AuditChain; 3]);
+
+impl Store for AuditTrails {
+    /// A record's log index, or `None` for the chain's anchor.
+    type Key = (AuditTrail, Option<u64>);
+
+    fn stored_keys(&self) -> impl Iterator<Item = Self::Key> + Send {
+        let chains = AuditTrail::ALL.into_iter().zip(&self.0);
+        chains.flat_map(|(trail, chain)| {
+            let indexes = chain.records.stored_keys().map(Some).chain([None]);
+            indexes.map(move |index| (trail, index))
+        })
+    }
+
+    fn encode_value(&self, (trail, index): &Self::Key, level: u32) -> Option<Vec<u8>> {
+        let chain = &self.0[*trail as usize];
+        match index {
+            Some(index) => chain.records.encode_value(index, level),
+            None => chain.anchor.encode_value(&(), level),
+        }
+    }
+
+    fn load_value(&mut self, (trail, index): Self::Key, value: &Bytes) -> Result<(), ValueError> {
+        let chain = &mut self.0[trail as usize];
+        match index {
+            Some(index) => chain.records.load_value(index, value),
+            None => chain.anchor.load_value((), value),
+        }
+    }
+
+    fn share_value(&mut self, other: &Self, (trail, index): Self::Key) -> Option<()> {
+        let records = &other.0[trail as usize].records;
+        self.0[trail as usize].records.share_value(records, index?)
+    }
+
+    fn take_changes(&mut self, mut note: impl FnMut(Self::Key)) -> bool {
+        let mut wakes = false;
+        for (trail, chain) in AuditTrail::ALL.into_iter().zip(&mut self.0) {
+            wakes |= chain
+                .records
+                .take_changes(|index| note((trail, Some(index))));
+            chain.anchor.take_changes(|()| note((trail, None)));
+        }
+        wakes
     }
 }

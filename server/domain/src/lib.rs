@@ -36,7 +36,6 @@ mod notification;
 mod outcome;
 mod plural;
 mod promotion;
-mod record;
 mod resource;
 mod restore_review;
 mod rollout;
@@ -148,7 +147,6 @@ pub use promotion::{
     FleetVariables, PromotionCommand, PromotionRule, SourceDocument, SourceRecord, SourceRollback,
     UnprovenSource, Verification,
 };
-pub use record::{RecordDecodeError, RecordKey};
 pub use resource::ResourceKey;
 pub use restore_review::{RestoreReview, RevertedNode};
 pub use rollout::{
@@ -183,7 +181,7 @@ pub(crate) use state::legacy::rules::ApplyRule;
 pub use state::legacy::rules::is_released_level;
 pub use state::{
     ClusterMeta, ClusterState, DEFAULT_KEEP_VERSIONS, FleetRecord, MAX_VERSION_RECORDS,
-    MIN_KEEP_VERSIONS, StoredBundleFile,
+    MIN_KEEP_VERSIONS, RecordDecodeError, RecordKey, StoredBundleFile,
 };
 pub use statistics::{
     BackendSample, EndpointSample, SampleStreamId, SampleSummary, StatisticsSample, WINDOW_MS,

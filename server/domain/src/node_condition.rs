@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::table::FirstFormat;
 use crate::{
     ClusterState, Command, HOUR_MS, MINUTE_MS, Millis, NodeId, NodeRecord, NodeState,
     SAFE_DEFAULTS_LEVEL, format_duration,
@@ -51,8 +50,6 @@ pub struct NodeConditions {
     /// The name of the follower that relays the node's session.
     pub relayed_by: Option<String>,
 }
-
-impl FirstFormat for NodeConditions {}
 
 /// What the leader knows of a node besides the state.
 #[derive(Clone, Debug, Default)]

@@ -5,8 +5,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::record::encode;
 use crate::table::Format;
+use crate::table::encode;
 use crate::{ClusterState, CommandError, Digest, FleetName};
 
 /// A resource that can be read and replaced as a whole. Append variants at the end: the position is
@@ -70,7 +70,7 @@ impl ClusterState {
     pub fn revision(&self, key: &ResourceKey) -> Option<Digest> {
         let level = self.meta.feature_level;
         let encoded = match key {
-            ResourceKey::AccessSettings => encode(&self.access_settings),
+            ResourceKey::AccessSettings => encode(&*self.access_settings),
             ResourceKey::Fleet(fleet) => {
                 self.fleet(fleet)?;
                 // A conditional removal must notice a key that was added meanwhile.
@@ -100,7 +100,7 @@ impl ClusterState {
             ResourceKey::Silence(id) => encode(self.label_silences.get(id)?),
             ResourceKey::SignInProvider(name) => self.sign_in_provider(name)?.encode(level),
             ResourceKey::SignInRule(name) => self.sign_in_rule(name)?.encode(level),
-            ResourceKey::RuleCombination => encode(&self.rule_combination),
+            ResourceKey::RuleCombination => encode(&*self.rule_combination),
             ResourceKey::Team(fleet, name) => encode(self.team(fleet, name)?),
             ResourceKey::Composition(fleet) => {
                 let teams = Vec::from_iter(self.teams(fleet));

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::table::Record;
-use crate::{ChangeId, Digest, FleetName, Millis, Owner, RecordKey, VersionHistory};
+use crate::{ChangeId, Digest, FleetName, Millis, Owner, VersionHistory};
 
 /// One version of a fleet's configuration. Its content never changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,14 +33,6 @@ pub struct VersionRecord {
     pub parts: BTreeMap<Owner, ChangeId>,
     /// The teams whose changes made this version. Empty if the platform's did.
     pub teams: Vec<String>,
-}
-
-impl Record for VersionRecord {
-    type Id = u64;
-
-    fn key(fleet: &FleetName, number: &u64) -> RecordKey {
-        RecordKey::Version(fleet.clone(), *number)
-    }
 }
 
 impl VersionRecord {

@@ -5,6 +5,7 @@
 
 mod command;
 mod list;
+mod lists;
 mod planner;
 #[cfg(test)]
 mod tests;
@@ -17,6 +18,7 @@ use crate::{Digest, HOUR_MS, Millis};
 pub use command::{AccessChange, AccessCommand, NewApiKey};
 pub(crate) use list::PrunableKeys;
 pub use list::{AccessList, AccessListMeta, RecoveredEntries};
+pub(crate) use lists::{AccessKey, AccessLists};
 pub(crate) use planner::AccessPlanner;
 
 /// The keys and revocations of one fleet. Beyond that, those that have ended are pruned early.

@@ -10,8 +10,7 @@ mod traffic;
 
 use serde::{Deserialize, Serialize};
 
-use crate::table::{FirstFormat, Record};
-use crate::{ChangeId, Command, CountedEndpoint, Digest, FleetName, Millis, RecordKey};
+use crate::{ChangeId, Command, CountedEndpoint, Digest, FleetName, Millis};
 
 pub use traffic::{EndpointTraffic, FleetTraffic};
 
@@ -105,25 +104,5 @@ impl EndpointRecord {
 
     pub(crate) fn estimate_bytes(&self) -> usize {
         400 + self.revisions.len() * 350
-    }
-}
-
-impl FirstFormat for EndpointRecord {}
-
-impl Record for EndpointRecord {
-    type Id = CountedEndpoint;
-
-    fn key(fleet: &FleetName, endpoint: &CountedEndpoint) -> RecordKey {
-        RecordKey::Endpoint(fleet.clone(), endpoint.clone())
-    }
-}
-
-impl FirstFormat for CatalogProgress {}
-
-impl Record for CatalogProgress {
-    type Id = ();
-
-    fn key(fleet: &FleetName, (): &()) -> RecordKey {
-        RecordKey::CatalogProgress(fleet.clone())
     }
 }

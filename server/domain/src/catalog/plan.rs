@@ -18,8 +18,10 @@ const MAX_LAG_MS: u64 = 12 * HOUR_MS;
 
 impl ClusterState {
     pub fn catalog_progress(&self, fleet: &FleetName) -> CatalogProgress {
-        let stored = self.catalog_progress.get(fleet, &());
-        stored.map(|progress| **progress).unwrap_or_default()
+        self.catalog_progress
+            .get(fleet)
+            .copied()
+            .unwrap_or_default()
     }
 
     pub fn endpoint_record(

@@ -13,8 +13,7 @@ mod rules;
 
 use serde::{Deserialize, Serialize};
 
-use crate::table::{FirstFormat, Record};
-use crate::{Digest, FleetName, Identity, Millis, RecordKey, SourceDocument};
+use crate::{Digest, Identity, Millis, SourceDocument};
 
 pub(crate) use gate::PolicyBinding;
 pub use gate::{Decision, Proposal, Submitter};
@@ -130,37 +129,6 @@ pub(crate) struct ChangeCounters {
     pub last_lost_rollout: u64,
     /// The newest version at the last time that a team lost a prefix.
     pub released_at: u64,
-}
-
-impl Record for Change {
-    type Id = ChangeId;
-
-    fn key(fleet: &FleetName, id: &ChangeId) -> RecordKey {
-        match *id {
-            ChangeId::Platform(number) => RecordKey::PlatformChange(fleet.clone(), number),
-            ChangeId::Team(number) => RecordKey::TeamChange(fleet.clone(), number),
-        }
-    }
-}
-
-impl FirstFormat for OwnerRecord {}
-
-impl Record for OwnerRecord {
-    type Id = Owner;
-
-    fn key(fleet: &FleetName, owner: &Owner) -> RecordKey {
-        RecordKey::Owner(fleet.clone(), owner.clone())
-    }
-}
-
-impl FirstFormat for ChangeCounters {}
-
-impl Record for ChangeCounters {
-    type Id = ();
-
-    fn key(fleet: &FleetName, (): &()) -> RecordKey {
-        RecordKey::ChangeCounters(fleet.clone())
-    }
 }
 
 impl ChangeStatus {

@@ -274,7 +274,7 @@ impl ChangeRequest {
     /// merely runs again has the same.
     pub(crate) fn options_digest(&self) -> Digest {
         let options = &self.options;
-        let encoded = crate::record::encode(&(
+        let encoded = crate::table::encode(&(
             &self.judge,
             options.urgent.is_some(),
             options.removals_confirmed,

@@ -48,7 +48,7 @@ impl ClusterState {
     /// The time since which this kind of usage is stored. Less than its retention is known after an
     /// upgrade, and while it gives way to the budget.
     pub fn usage_known_since(&self, kind: UsageKind, now: Millis) -> Millis {
-        let complete_since = self.key_usage.complete_since.get(&kind).copied();
+        let complete_since = self.usage_start.get(&kind).copied();
         let retained = Day::of(now).last(kind.retention_days());
         complete_since.unwrap_or(now).max(retained.first.start_ms())
     }

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use imbl::OrdMap;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{CallerTable, Day, UsageBatch, UsageCounts, UsageSlot};
+use crate::FleetName;
 use crate::series::WINDOW_OVERHEAD_BYTES;
-use crate::{FleetName, Millis};
+use crate::table::{Store, Table, ValueError, decode};
 
 /// Append variants at the end: the position is the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -30,10 +30,8 @@ pub struct UsageBlockKey {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UsageStore {
-    blocks: OrdMap<UsageBlockKey, Bytes>,
+    blocks: Table<UsageBlockKey, Bytes>,
     bytes: u64,
-    /// For each kind, the time since which nothing was evicted.
-    pub complete_since: BTreeMap<UsageKind, Millis>,
 }
 
 impl UsageKind {
@@ -88,11 +86,11 @@ impl UsageStore {
         }
     }
 
-    /// Adds the batch's part of this key's kind. Returns false if it has none.
-    pub fn merge(&mut self, key: &UsageBlockKey, batch: &UsageBatch) -> bool {
+    /// Adds the batch's part of this key's kind.
+    pub fn merge(&mut self, key: &UsageBlockKey, batch: &UsageBatch) {
         match key.kind {
-            UsageKind::Totals if batch.totals.is_empty() => return false,
-            UsageKind::Callers if batch.callers.is_empty() => return false,
+            UsageKind::Totals if batch.totals.is_empty() => {}
+            UsageKind::Callers if batch.callers.is_empty() => {}
             UsageKind::Totals => self.update(key, |totals: &mut BTreeMap<String, UsageCounts>| {
                 for (name, counts) in &batch.totals {
                     totals.entry(name.clone()).or_default().add(*counts);
@@ -104,7 +102,6 @@ impl UsageStore {
                 });
             }
         }
-        true
     }
 
     fn update<T>(&mut self, key: &UsageBlockKey, change: impl FnOnce(&mut T))
@@ -149,5 +146,28 @@ impl UsageStore {
             today.0.saturating_sub(key.day.0) * 1_000_000 / key.kind.retention_days()
         };
         oldest.max_by_key(elapsed_ppm).map(|key| key.kind)
+    }
+}
+
+impl Store for UsageStore {
+    type Key = UsageBlockKey;
+
+    fn stored_keys(&self) -> impl Iterator<Item = UsageBlockKey> + Send {
+        self.blocks.stored_keys()
+    }
+
+    fn encode_value(&self, key: &UsageBlockKey, level: u32) -> Option<Vec<u8>> {
+        self.blocks.encode_value(key, level)
+    }
+
+    fn load_value(&mut self, key: UsageBlockKey, value: &Bytes) -> Result<(), ValueError> {
+        let block: Bytes = decode(value)?;
+        self.bytes += block.len() as u64 + WINDOW_OVERHEAD_BYTES;
+        self.blocks.load(key, block);
+        Ok(())
+    }
+
+    fn take_changes(&mut self, note: impl FnMut(UsageBlockKey)) -> bool {
+        self.blocks.take_changes(note)
     }
 }

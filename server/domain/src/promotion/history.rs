@@ -20,7 +20,7 @@ pub struct SourceRollback {
 
 impl ClusterState {
     pub fn promotion_rule(&self, fleet: &FleetName) -> Option<&PromotionRule> {
-        self.promotion_rules.get(fleet, &()).map(Arc::as_ref)
+        self.promotion_rules.get(fleet)
     }
 
     /// The fleet at the start of this one's chain of rules, which is itself if it has no rule.
@@ -35,7 +35,7 @@ impl ClusterState {
     pub fn fleet_variables(&self, fleet: &FleetName) -> &BTreeMap<String, String> {
         static NONE: BTreeMap<String, String> = BTreeMap::new();
         self.fleet_variables
-            .get(fleet, &())
+            .get(fleet)
             .map_or(&NONE, |variables| &variables.0)
     }
 

@@ -12,10 +12,7 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::table::{FirstFormat, Record};
-use crate::{
-    ChangeId, Command, Digest, FleetName, Millis, Owner, PrefixSet, RecordKey, format_duration,
-};
+use crate::{ChangeId, Command, Digest, FleetName, Millis, Owner, PrefixSet, format_duration};
 
 pub use history::SourceRollback;
 
@@ -165,33 +162,5 @@ impl fmt::Display for PromotionRule {
             write!(f, ", for {}", format_duration(self.min_served_ms))?;
         }
         Ok(())
-    }
-}
-
-impl FirstFormat for PromotionRule {}
-
-impl Record for PromotionRule {
-    type Id = ();
-
-    fn key(fleet: &FleetName, (): &()) -> RecordKey {
-        RecordKey::PromotionRule(fleet.clone())
-    }
-}
-
-impl FirstFormat for FleetVariables {}
-
-impl Record for FleetVariables {
-    type Id = ();
-
-    fn key(fleet: &FleetName, (): &()) -> RecordKey {
-        RecordKey::FleetVariables(fleet.clone())
-    }
-}
-
-impl Record for SourceRecord {
-    type Id = (Owner, Digest);
-
-    fn key(fleet: &FleetName, (owner, digest): &Self::Id) -> RecordKey {
-        RecordKey::Source(fleet.clone(), owner.clone(), *digest)
     }
 }

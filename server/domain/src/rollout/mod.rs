@@ -29,10 +29,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use crate::table::Record;
-use crate::{
-    ChangeId, ClusterState, Digest, FleetName, GatewayKind, Millis, NodeId, NodeRecord, RecordKey,
-};
+use crate::{ChangeId, ClusterState, Digest, FleetName, GatewayKind, Millis, NodeId, NodeRecord};
 
 pub(crate) use batches::policy as effective_policy;
 pub use batches::{RolloutPlan, plan_batches};
@@ -233,14 +230,6 @@ pub struct Rollout {
     pub changes: Vec<ChangeId>,
     /// When it last got further.
     pub progress_ms: Millis,
-}
-
-impl Record for Rollout {
-    type Id = u64;
-
-    fn key(fleet: &FleetName, id: &u64) -> RecordKey {
-        RecordKey::Rollout(fleet.clone(), *id)
-    }
 }
 
 /// The judge's options and results for one rollout, stored from level 12 on.

@@ -11,6 +11,7 @@ use super::stored::StoredWindowRef;
 use super::window_map::{WindowMap, lower_bound};
 use super::{MINUTE_MS, PackedWindow, TieredWindowKey, WINDOW_OVERHEAD_BYTES, WindowTier};
 use crate::Millis;
+use crate::table::{Cell, Journal, Store, ValueError, decode, encode};
 
 /// The memory overhead of a closed window. Most are in blocks, and need little besides their entry in the storage's index.
 const CLOSED_OVERHEAD_BYTES: u64 = 48;
@@ -30,9 +31,10 @@ const CLOSING_DELAYS: [(WindowTier, Millis); 5] = [
 pub(crate) struct WindowStore {
     windows: WindowMap,
     /// The last closed key of each tier that has one. It is a stored record.
-    pub closed_through: Vec<TieredWindowKey>,
+    pub closed_through: Cell<Vec<TieredWindowKey>>,
     /// The size of the windows' records plus their overhead. Equal on all managers, because it decides evictions.
     bytes: u64,
+    journal: Journal<TieredWindowKey>,
 }
 
 impl WindowStore {
@@ -54,12 +56,6 @@ impl WindowStore {
         first: TieredWindowKey,
     ) -> impl Iterator<Item = (TieredWindowKey, StoredWindowRef<'_>)> {
         self.windows.iter_from(first)
-    }
-
-    /// The keys of all windows, in order.
-    pub fn keys(&self) -> impl Iterator<Item = TieredWindowKey> {
-        self.iter_from(lower_bound(WindowTier::ALL[0], 0))
-            .map(|(key, _)| key)
     }
 
     /// Returns the window as its record has it.
@@ -90,17 +86,16 @@ impl WindowStore {
         };
         self.bytes -= self.size_of(&key).unwrap_or(0);
         self.bytes += record_size(&record);
+        self.journal.note(key.clone());
         self.windows.insert(key, record);
     }
 
-    /// Removes a window, and returns whether it existed.
-    pub fn remove(&mut self, key: &TieredWindowKey) -> bool {
-        let Some(size) = self.size_of(key) else {
-            return false;
-        };
-        self.bytes -= size;
-        self.windows.remove(key);
-        true
+    pub fn remove(&mut self, key: &TieredWindowKey) {
+        if let Some(size) = self.size_of(key) {
+            self.bytes -= size;
+            self.windows.remove(key);
+            self.journal.note(key.clone());
+        }
     }
 
     /// Saves memory without changing any record: see [`WindowMap::compact_some`].
@@ -127,6 +122,7 @@ impl WindowStore {
         if let Some(window) = window.map(StoredWindowRef::packed) {
             self.windows.insert(key.clone(), compact(&window));
         }
+        self.journal.note(key.clone());
         self.closed_through.retain(|last| last.tier != key.tier);
         self.closed_through.push(key.clone());
         self.closed_through.sort();
@@ -150,6 +146,35 @@ impl WindowStore {
             return Some(record_size(window.bytes()));
         }
         Some(window.packed_len() + WINDOW_OVERHEAD_BYTES)
+    }
+}
+
+impl Store for WindowStore {
+    type Key = TieredWindowKey;
+
+    fn stored_keys(&self) -> impl Iterator<Item = TieredWindowKey> + Send {
+        self.iter_from(lower_bound(WindowTier::ALL[0], 0))
+            .map(|(key, _)| key)
+    }
+
+    fn encode_value(&self, key: &TieredWindowKey, _: u32) -> Option<Vec<u8>> {
+        self.record(key).as_ref().map(encode)
+    }
+
+    fn load_value(&mut self, key: TieredWindowKey, value: &Bytes) -> Result<(), ValueError> {
+        // Windows are most of the state, so they share the record's allocation.
+        self.load(key, value.slice_ref(decode(value)?));
+        Ok(())
+    }
+
+    fn share_value(&mut self, other: &Self, key: TieredWindowKey) -> Option<()> {
+        let record = other.record(&key)?;
+        self.load(key, record);
+        Some(())
+    }
+
+    fn take_changes(&mut self, note: impl FnMut(TieredWindowKey)) -> bool {
+        self.journal.take(note)
     }
 }
 

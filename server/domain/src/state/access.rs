@@ -1,14 +1,13 @@
 //! Changes the fleets' API keys and revocations.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use super::{ApplyTransaction, ClusterState};
 use crate::access::{AccessPlanner, PrunableKeys};
 use crate::{
     AccessChange, AccessCommand, AccessEntry, AccessList, AccessRecord, ApiKeyUsage, ApplyRule,
     CommandError, CommandOutput, Digest, FleetName, GatewayKind, MAX_ACCESS_ENTRIES, Millis,
-    NewApiKey, RecordKey, RecoveredEntries, SAFE_DEFAULTS_LEVEL,
+    NewApiKey, RecoveredEntries, SAFE_DEFAULTS_LEVEL,
 };
 
 /// One tick prunes at most this many entries of a fleet, so that it stays short.
@@ -26,10 +25,6 @@ impl ClusterState {
         !self.has_rule(ApplyRule::AccessLists)
             || (list.is_some_and(|it| it.meta.allows_community_edition)
                 && self.declared_gateway(fleet) != Some(GatewayKind::Embedded))
-    }
-
-    pub(super) fn access_list_mut(&mut self, fleet: &FleetName) -> &mut AccessList {
-        self.access_lists.entry(fleet.clone()).or_default()
     }
 }
 
@@ -130,10 +125,9 @@ impl ApplyTransaction<'_> {
 
     fn set_allows_community_edition(&mut self, fleet: &FleetName, is_allowed: bool) {
         self.state
-            .access_list_mut(fleet)
-            .meta
+            .access_lists
+            .meta_mut(fleet)
             .allows_community_edition = is_allowed;
-        self.mark_changed(RecordKey::AccessList(fleet.clone()));
     }
 
     /// Gives each record the next revision. Makes room by pruning entries that have ended, or fails without any change.
@@ -162,20 +156,17 @@ impl ApplyTransaction<'_> {
         self.remove_access_records(fleet, ended);
         for mut record in records {
             let epoch = self.state.meta.epoch;
-            let list = self.state.access_list_mut(fleet);
-            list.meta.revision += 1;
-            record.revision = list.meta.revision;
+            let meta = self.state.access_lists.meta_mut(fleet);
+            meta.revision += 1;
+            record.revision = meta.revision;
             if record.id == 0 {
                 record.id = record.revision;
             }
             if record.is_recovered {
-                count_recovery(&mut list.meta.recovered, &record.entry, epoch, now);
+                count_recovery(&mut meta.recovered, &record.entry, epoch, now);
             }
-            let key = RecordKey::AccessEntry(fleet.clone(), record.entry.digest);
-            list.insert(Arc::new(record));
-            self.mark_changed_unique(key);
+            self.state.access_lists.insert(fleet, record);
         }
-        self.mark_changed(RecordKey::AccessList(fleet.clone()));
         Ok(())
     }
 
@@ -187,21 +178,16 @@ impl ApplyTransaction<'_> {
     }
 
     fn remove_access_records(&mut self, fleet: &FleetName, digests: Vec<Digest>) {
-        if !digests.is_empty() {
-            self.mark_changed(RecordKey::AccessList(fleet.clone()));
-        }
+        let lists = &mut self.state.access_lists;
         for digest in digests {
-            let list = self.state.access_list_mut(fleet);
-            let revision = list.remove(&digest).map_or(0, |it| it.revision);
-            list.meta.pruned_through = list.meta.pruned_through.max(revision);
-            if list.usage.remove(&digest).is_some() {
-                self.mark_changed_unique(RecordKey::ApiKeyUsage(fleet.clone(), digest));
-            }
-            self.mark_changed_unique(RecordKey::AccessEntry(fleet.clone(), digest));
+            let revision = lists
+                .remove(fleet, digest)
+                .map_or(0, |record| record.revision);
+            let meta = lists.meta_mut(fleet);
+            meta.pruned_through = meta.pruned_through.max(revision);
         }
     }
 
-    /// The digests must be distinct.
     fn record_key_usage(
         &mut self,
         fleet: &FleetName,
@@ -209,20 +195,15 @@ impl ApplyTransaction<'_> {
     ) -> CommandOutput {
         let now = self.now;
         for &(digest, mut usage) in usage {
-            let list = self.state.access_lists.get_mut(fleet);
-            let Some(list) = list.filter(|it| it.records.contains_key(&digest)) else {
-                continue;
-            };
             usage.last_used_ms = usage.last_used_ms.min(now);
-            list.usage.entry(digest).or_default().add(usage);
-            self.mark_changed_unique(RecordKey::ApiKeyUsage(fleet.clone(), digest));
+            self.state.access_lists.add_usage(fleet, digest, usage);
         }
         CommandOutput::Done
     }
 
     pub(super) fn prune_access_lists(&mut self) {
         let now = self.now;
-        for (fleet, list) in &self.state.access_lists.clone() {
+        for (fleet, list) in &*self.state.access_lists.clone() {
             let due = list.by_end(self.prunable_keys()).into_iter();
             let due = due.flat_map(|kind| kind.take_while(|it| it.entry.prune_ms() <= Some(now)));
             let due = due.take(MAX_PRUNED_PER_TICK).map(|it| it.entry.digest);
@@ -235,11 +216,10 @@ impl ApplyTransaction<'_> {
             return;
         };
         self.remove_access_records(fleet, list.records.keys().copied().collect());
-        let meta = &mut self.state.access_list_mut(fleet).meta;
+        let meta = self.state.access_lists.meta_mut(fleet);
         meta.revision += 1;
         meta.pruned_through = meta.revision;
         (meta.recovered, meta.allows_community_edition) = (None, false);
-        self.mark_changed(RecordKey::AccessList(fleet.clone()));
     }
 }
 

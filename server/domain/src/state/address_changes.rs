@@ -2,7 +2,7 @@
 //! between them, which is reported only once.
 
 use super::ApplyTransaction;
-use crate::{ClusterState, EventKind, Millis, NodeAddressChange, NodeId, NodeRecord, RecordKey};
+use crate::{ClusterState, EventKind, Millis, NodeAddressChange, NodeId, NodeRecord};
 
 /// A return to the previous address within this time counts as flapping.
 const FLAP_WINDOW_MS: Millis = 10 * 60_000;
@@ -69,7 +69,6 @@ impl ApplyTransaction<'_> {
             _ => String::new(),
         };
         self.state.address_changes.insert(node.id, previous);
-        self.mark_changed(RecordKey::NodeMove(node.id));
         if !text.is_empty() {
             self.emit(EventKind::NodeMoved, text).node(node);
         }

@@ -3,7 +3,7 @@
 
 use super::{ApplyTransaction, ClusterState};
 use crate::{
-    AlarmEventKey, CommandError, CommandOutput, EventKind, ManagerId, RecordKey,
+    AlarmEventKey, CommandError, CommandOutput, EventKind, ManagerId,
     alarm_event::MAX_RAISED_ALARMS,
 };
 
@@ -28,7 +28,6 @@ impl ApplyTransaction<'_> {
         if !is_change {
             return Ok(CommandOutput::Unchanged);
         }
-        self.mark_changed(RecordKey::Troubles);
         match key {
             AlarmEventKey::UnreachableManager(id) => self.report_manager_reachability(*id, message),
             AlarmEventKey::Alarm { kind, fleet } => {

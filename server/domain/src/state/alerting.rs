@@ -7,7 +7,7 @@ use super::{ApplyTransaction, ClusterState};
 use crate::{
     AlertingCommand, CommandError, CommandOutput, DestinationRouting, FleetName, HOUR_MS,
     IncidentCause, IncidentDetails, IncidentObservation, LabelSilence, MAX_OBJECTIVES_PER_FLEET,
-    NotificationCommand, Objective, RecordKey, ResourceKey, format_duration,
+    NotificationCommand, Objective, ResourceKey, format_duration,
 };
 
 const MAX_SILENCES: usize = 1_000;
@@ -77,30 +77,6 @@ impl ClusterState {
             ))
         };
         self.routings.get(name).cloned().or_else(implied)
-    }
-
-    pub(super) fn alerting_keys(&self) -> impl Iterator<Item = RecordKey> + '_ {
-        let objectives = self.objectives.keys().cloned();
-        objectives
-            .map(|(fleet, name)| RecordKey::Objective(fleet, name))
-            .chain(
-                self.incident_details
-                    .keys()
-                    .copied()
-                    .map(RecordKey::IncidentDetails),
-            )
-            .chain(
-                self.label_silences
-                    .keys()
-                    .copied()
-                    .map(RecordKey::LabelSilence),
-            )
-            .chain(
-                self.routings
-                    .keys()
-                    .cloned()
-                    .map(RecordKey::DestinationRouting),
-            )
     }
 
     pub(super) fn summarize_alerting_command(&self, command: &AlertingCommand) -> AuditSummary {
@@ -250,7 +226,6 @@ impl ApplyTransaction<'_> {
                 ..details.clone()
             };
             self.state.incident_details.insert(id, Arc::new(details));
-            self.mark_changed(RecordKey::IncidentDetails(id));
             self.inherit_acknowledgement(id)?;
         }
         Ok(output)
@@ -277,7 +252,6 @@ impl ApplyTransaction<'_> {
         self.state
             .objectives
             .insert(key, Arc::new(objective.clone()));
-        self.mark_changed(RecordKey::Objective(fleet.clone(), name.into()));
         Ok(CommandOutput::Done)
     }
 
@@ -291,16 +265,7 @@ impl ApplyTransaction<'_> {
             let resource = ResourceKey::Objective(fleet.clone(), name.into());
             return Err(CommandError::NoSuchResource(resource));
         }
-        self.mark_changed(RecordKey::Objective(fleet.clone(), name.into()));
         Ok(CommandOutput::Done)
-    }
-
-    pub(super) fn remove_objectives(&mut self, fleet: &FleetName) {
-        let objectives = self.state.objectives(fleet);
-        for name in objectives.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
-            self.state.objectives.remove(&(fleet.clone(), name.clone()));
-            self.mark_changed_unique(RecordKey::Objective(fleet.clone(), name));
-        }
     }
 
     fn add_silence(&mut self, silence: &LabelSilence) -> Result<CommandOutput, CommandError> {
@@ -318,13 +283,11 @@ impl ApplyTransaction<'_> {
         }
         for id in expired {
             self.state.label_silences.remove(&id);
-            self.mark_changed_unique(RecordKey::LabelSilence(id));
         }
         self.end_replaced_silences(silence)?;
         self.state
             .label_silences
             .insert(self.index, silence.clone());
-        self.mark_changed(RecordKey::LabelSilence(self.index));
         Ok(CommandOutput::Done)
     }
 
@@ -339,19 +302,6 @@ impl ApplyTransaction<'_> {
             silence.ends_ms = self.now;
             self.state.label_silences.insert(id, silence);
         }
-        self.mark_changed(RecordKey::LabelSilence(id));
         Ok(CommandOutput::Done)
-    }
-
-    /// Stores only a routing that differs from the implied one, so that equal settings have one
-    /// revision.
-    pub(super) fn store_routing(&mut self, name: &str, routing: Option<DestinationRouting>) {
-        let previous = match routing.clone() {
-            Some(routing) => self.state.routings.insert(name.into(), routing),
-            None => self.state.routings.remove(name),
-        };
-        if previous != routing {
-            self.mark_changed(RecordKey::DestinationRouting(name.into()));
-        }
     }
 }

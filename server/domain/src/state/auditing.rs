@@ -13,11 +13,19 @@ use crate::{
 
 impl ClusterState {
     pub fn audit_chain(&self, trail: AuditTrail) -> &AuditChain {
-        &self.audit[trail as usize]
+        let trails = match trail {
+            AuditTrail::Writes => &self.audited_writes,
+            _ => &self.audited_requests,
+        };
+        &trails.0[trail as usize]
     }
 
     pub(super) fn audit_chain_mut(&mut self, trail: AuditTrail) -> &mut AuditChain {
-        &mut self.audit[trail as usize]
+        let trails = match trail {
+            AuditTrail::Writes => &mut self.audited_writes,
+            _ => &mut self.audited_requests,
+        };
+        &mut trails.0[trail as usize]
     }
 
     /// The records of writes, oldest first.
@@ -179,12 +187,7 @@ impl ApplyTransaction<'_> {
         };
         let format = AuditHashFormat::at_level(self.state.meta.feature_level);
         let chain = self.state.audit_chain_mut(trail);
-        let pruned = chain.append(record, format, trail.max_records());
-        self.mark_changed(trail.record_key(self.index));
-        if let Some(index) = pruned {
-            self.mark_changed_quietly(trail.record_key(index));
-            self.mark_changed_quietly(trail.anchor_key());
-        }
+        chain.append(record, format, trail.max_records());
     }
 }
 

@@ -2,8 +2,7 @@
 
 use super::ApplyTransaction;
 use crate::{
-    BackupReport, CommandError, CommandOutput, EventKind, FailedBackup, ManagerId, RecordKey,
-    SavedBackup,
+    BackupReport, CommandError, CommandOutput, EventKind, FailedBackup, ManagerId, SavedBackup,
 };
 
 /// Maximum length of a stored failure reason, in characters.
@@ -14,7 +13,6 @@ impl ApplyTransaction<'_> {
         &mut self,
         report: &BackupReport,
     ) -> Result<CommandOutput, CommandError> {
-        self.mark_changed(RecordKey::Backup);
         match report {
             BackupReport::Saved {
                 manager_id,

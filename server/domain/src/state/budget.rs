@@ -3,7 +3,7 @@
 use super::{ApplyTransaction, ClusterState};
 use crate::budget::limit_without_cut;
 use crate::series::MIN_STATISTICS_BYTES;
-use crate::{CommandError, CommandOutput, RecordKey, StateBudget};
+use crate::{CommandError, CommandOutput, StateBudget};
 
 impl ClusterState {
     /// The budget that a leader planned last; `None` below feature level 13.
@@ -50,9 +50,9 @@ impl ClusterState {
             self.nodes().count() * 16_000,
             self.rollouts.iter().count() * 4_000,
             self.incidents.len() * 1_000,
-            self.audit
+            crate::AuditTrail::ALL
                 .iter()
-                .map(|chain| chain.record_count() * 600)
+                .map(|trail| self.audit_chain(*trail).record_count() * 600)
                 .sum(),
             self.token_details.len() * 200,
             (self.sign_in_rules.len() + self.objectives.len()) * 1_000,
@@ -77,7 +77,6 @@ impl ApplyTransaction<'_> {
             return Ok(CommandOutput::Unchanged);
         }
         self.state.series_meta.max_bytes = max_bytes;
-        self.mark_changed(RecordKey::SeriesMeta);
         Ok(CommandOutput::Done)
     }
 
@@ -87,7 +86,6 @@ impl ApplyTransaction<'_> {
         budget: &StateBudget,
     ) -> Result<CommandOutput, CommandError> {
         let previous = self.state.budget.replace(budget.clone());
-        self.mark_changed(RecordKey::Budget);
         let growth_bytes = previous.map_or(0, |previous| budget.displaced_bytes(&previous));
         let current_limit = self
             .state
@@ -122,7 +120,6 @@ impl ApplyTransaction<'_> {
             && self.state.series_bytes() <= budget.statistics_bytes
         {
             self.state.series_meta.max_bytes = budget.statistics_bytes;
-            self.mark_changed(RecordKey::SeriesMeta);
         }
     }
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{ApplyTransaction, ClusterState};
-use crate::{CommandError, CommandOutput, Digest, FleetName, Millis, RecordKey};
+use crate::{CommandError, CommandOutput, Digest, FleetName, Millis};
 
 /// Maximum compressed size of the bundle files of all fleets combined.
 const MAX_TOTAL_BYTES: u64 = 1 << 30;
@@ -70,7 +70,6 @@ impl ApplyTransaction<'_> {
             (fleet.clone(), sha256),
             StoredBundleFile { body, stored_ms },
         );
-        self.mark_changed(RecordKey::File(fleet.clone(), sha256));
         if let Some(upload) = upload {
             self.remove_upload(upload);
         }
@@ -98,7 +97,6 @@ impl ApplyTransaction<'_> {
             let stored_ms = self.now;
             let file = StoredBundleFile { body, stored_ms };
             self.state.files.insert((target.clone(), sha256), file);
-            self.mark_changed_unique(RecordKey::File(target.clone(), sha256));
         }
         Ok(CommandOutput::Done)
     }
@@ -155,7 +153,6 @@ impl ApplyTransaction<'_> {
         });
         for key in unreferenced.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             self.state.files.remove(&key);
-            self.mark_changed_unique(RecordKey::File(key.0, key.1));
         }
     }
 }

@@ -106,7 +106,7 @@ impl ApplyTransaction<'_> {
 
     fn store_catalog_progress(&mut self, fleet: &FleetName, progress: CatalogProgress) {
         if progress != self.state.catalog_progress(fleet) {
-            self.state.catalog_progress.insert(fleet, (), progress);
+            self.state.catalog_progress.insert(fleet.clone(), progress);
         }
     }
 
@@ -180,6 +180,6 @@ impl ApplyTransaction<'_> {
 
     pub(super) fn remove_catalog(&mut self, fleet: &FleetName) {
         self.state.endpoints.remove_fleet(fleet);
-        self.state.catalog_progress.remove_fleet(fleet);
+        self.state.catalog_progress.remove(fleet);
     }
 }

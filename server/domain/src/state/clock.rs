@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::ApplyTransaction;
 use crate::{
-    ClockHold, Command, CommandError, CommandOutput, EventKind, ManagerId, Millis, RecordKey,
-    SeatStatus, advance_time, format_duration,
+    ClockHold, Command, CommandError, CommandOutput, EventKind, ManagerId, Millis, SeatStatus,
+    advance_time, format_duration,
 };
 
 /// The longest time for which a stopped node's seat is reserved.
@@ -41,7 +41,6 @@ impl ApplyTransaction<'_> {
             by,
             ahead_ms,
         });
-        self.mark_changed(RecordKey::Clock);
         let name = self.manager_name(by);
         let text = format!(
             "the clock of {name} jumped ahead by {}: lease, licence and reap decisions are held until `clock confirm` or `clock reset`",
@@ -63,9 +62,10 @@ impl ApplyTransaction<'_> {
     }
 
     pub(super) fn apply_confirm_clock(&mut self, by: &str) -> Result<CommandOutput, CommandError> {
-        let Some(hold) = self.state.clock.hold.take() else {
+        let Some(hold) = self.state.clock.hold.clone() else {
             return Ok(CommandOutput::Unchanged);
         };
+        self.state.clock.hold = None;
         let from_ms = self.now;
         self.set_time(self.entry_time_ms.max(from_ms));
         // Node timestamps recorded while the clock jump was unconfirmed move forward with the state's time, so that their age
@@ -78,7 +78,6 @@ impl ApplyTransaction<'_> {
                 at
             }
         });
-        self.mark_changed(RecordKey::Clock);
         let text = format!(
             "{by} confirmed the clock: the time moved by {}",
             format_duration(shift_ms)
@@ -99,7 +98,6 @@ impl ApplyTransaction<'_> {
         // Clamp timestamps that now lie in the future, or their timeouts would stall until that time.
         self.adjust_node_timestamps(|at| at.min(now));
         self.clamp_idempotency_timestamps();
-        self.mark_changed(RecordKey::Clock);
         let (direction, shift_ms) = if now >= from_ms {
             ("ahead", now - from_ms)
         } else {
@@ -122,20 +120,15 @@ impl ApplyTransaction<'_> {
         manager_id: ManagerId,
         ahead_ms: Option<i64>,
     ) -> Result<CommandOutput, CommandError> {
-        let skewed = &mut self.state.clock.skewed;
-        let before = match ahead_ms {
-            Some(ahead_ms)
-                if skewed.len() < MAX_SKEWED_CLOCKS || skewed.contains_key(&manager_id) =>
-            {
-                skewed.insert(manager_id, ahead_ms)
-            }
-            Some(_) => return Ok(CommandOutput::Unchanged),
-            None => skewed.remove(&manager_id),
-        };
-        if before == ahead_ms {
+        let skewed = &self.state.clock.skewed;
+        let before = skewed.get(&manager_id).copied();
+        if before == ahead_ms || (before.is_none() && skewed.len() >= MAX_SKEWED_CLOCKS) {
             return Ok(CommandOutput::Unchanged);
         }
-        self.mark_changed(RecordKey::Clock);
+        match ahead_ms {
+            Some(ahead_ms) => self.state.clock.skewed.insert(manager_id, ahead_ms),
+            None => self.state.clock.skewed.remove(&manager_id),
+        };
         let is_removed = !self.state.managers.contains_key(&manager_id);
         if ahead_ms.is_none() && is_removed {
             return Ok(CommandOutput::Done);
@@ -182,7 +175,6 @@ impl ApplyTransaction<'_> {
             }
         }
         for node in changed {
-            self.mark_changed(RecordKey::Node(node.id));
             self.state.nodes.insert(node);
         }
     }
@@ -197,14 +189,11 @@ impl ApplyTransaction<'_> {
             .collect();
         for (age, key) in future_keys {
             self.state.idempotency_age.remove(&age);
-            self.mark_changed(RecordKey::IdempotencyAge(age.0, age.1));
             let new_age = (self.now, age.1);
             self.state.idempotency_age.insert(new_age, key.clone());
-            self.mark_changed(RecordKey::IdempotencyAge(new_age.0, new_age.1));
             if let Some(record) = self.state.idempotency.get_mut(&key) {
                 Arc::make_mut(record).at_ms = self.now;
             }
-            self.mark_changed(RecordKey::Idempotency(key.to_string()));
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{ApplyTransaction, ClusterState, FleetRecord};
 use crate::{
-    AppliedVersion, Command, CommandError, CommandOutput, EventKind, RecordKey, VersionPublication,
+    AppliedVersion, Command, CommandError, CommandOutput, EventKind, FleetName, VersionPublication,
     VersionRecord, VersionRefusal,
 };
 
@@ -25,15 +25,24 @@ impl ClusterState {
     }
 
     /// Rollbacks are accepted even when the state is full, so they must not take memory for another copy.
-    pub(super) fn with_shared_document(&self, mut version: VersionRecord) -> VersionRecord {
-        if version.body.len() >= MIN_SHARED_DOCUMENT_BYTES
-            && let Some(equal) = self
-                .versions(&version.fleet)
-                .find(|other| other.body == version.body)
+    pub(super) fn share_document(&mut self, fleet: &FleetName, number: u64) {
+        if let Some(version) = self.version(fleet, number)
+            && version.body.len() >= MIN_SHARED_DOCUMENT_BYTES
+            && let Some(equal) = self.equal_document(version)
         {
-            version.body = equal.body.clone();
+            let shared = VersionRecord {
+                body: equal,
+                ..VersionRecord::clone(version)
+            };
+            self.versions.load(fleet, number, shared);
         }
-        version
+    }
+
+    fn equal_document(&self, version: &VersionRecord) -> Option<bytes::Bytes> {
+        let mut others = self.versions(&version.fleet);
+        let equal =
+            others.find(|other| other.number != version.number && other.body == version.body)?;
+        Some(equal.body.clone())
     }
 }
 
@@ -68,12 +77,11 @@ impl ApplyTransaction<'_> {
             parts: Default::default(),
             teams: Vec::new(),
         };
-        let version = self.state.with_shared_document(version);
         self.state
             .versions
             .insert(&publication.fleet, number, version);
+        self.state.share_document(&publication.fleet, number);
         self.state.fleets.insert(publication.fleet.clone(), fleet);
-        self.mark_changed(RecordKey::Fleet(publication.fleet.clone()));
         self.emit(
             EventKind::VersionPublished,
             format!("{} published v{number}", publication.author),

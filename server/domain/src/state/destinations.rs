@@ -8,7 +8,6 @@ use super::{ApplyTransaction, ClusterState};
 use crate::{
     CommandError, CommandOutput, DeliveryFailure, Destination, DestinationConfig,
     DestinationRouting, Incident, MAX_DESTINATIONS, NotificationCommand, NotificationFormat,
-    RecordKey,
 };
 
 impl ClusterState {
@@ -70,8 +69,7 @@ impl ApplyTransaction<'_> {
                     .destinations
                     .remove(name)
                     .ok_or_else(|| CommandError::NoSuchDestination(name.clone()))?;
-                self.mark_changed(RecordKey::Destination(name.clone()));
-                self.store_routing(name, None);
+                self.state.routings.remove(name);
                 self.forget_deliveries(name, |_| true)
             }
             NotificationCommand::RecordDelivery {
@@ -144,7 +142,8 @@ impl ApplyTransaction<'_> {
             last_delivery_ms: previous.and_then(|it| it.last_delivery_ms),
             failure: None,
         };
-        self.store_routing(name, routing.cloned());
+        // Only a routing that differs from the implied one is stored, so that equal settings have one revision.
+        self.state.routings.set(name.into(), routing.cloned());
         Ok(self.store_destination(name, destination))
     }
 
@@ -186,7 +185,6 @@ impl ApplyTransaction<'_> {
         self.state
             .destinations
             .insert(name.into(), Arc::new(destination));
-        self.mark_changed(RecordKey::Destination(name.into()));
         CommandOutput::Done
     }
 }

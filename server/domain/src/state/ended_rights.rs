@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 
 use super::ApplyTransaction;
 use crate::{
-    ApplyRule, FleetName, Grant, GrantSet, NewToken, RecordKey, SAFE_DEFAULTS_LEVEL, TokenDetails,
-    TokenId,
+    ApplyRule, FleetName, Grant, GrantSet, NewToken, SAFE_DEFAULTS_LEVEL, TokenDetails, TokenId,
 };
 
 type Fleets = BTreeSet<FleetName>;
@@ -92,7 +91,7 @@ impl ApplyTransaction<'_> {
 
     /// The rules' sessions are narrowed like all tokens, so they go on with their other rights.
     fn narrow_rules(&mut self, narrow: impl Fn(Option<&str>, &Fleets) -> Narrowing) {
-        for (name, mut rule) in self.state.sign_in_rules.clone() {
+        for (name, mut rule) in imbl::OrdMap::clone(&self.state.sign_in_rules) {
             match narrow(rule.team.as_deref(), &rule.fleets) {
                 Narrowing::Unchanged => continue,
                 Narrowing::To(fleets) => {
@@ -103,7 +102,6 @@ impl ApplyTransaction<'_> {
                     self.state.sign_in_rules.remove(&name);
                 }
             }
-            self.mark_changed(RecordKey::SignInRule(name));
         }
     }
 
@@ -125,9 +123,7 @@ impl ApplyTransaction<'_> {
             ..self.state.token_details(id).clone()
         };
         self.state.tokens.insert(id, token.record);
-        self.mark_changed(RecordKey::Token(id));
         self.state.token_scopes.insert(id, token.scope);
-        self.mark_changed(RecordKey::TokenScope(id));
         self.store_token_details(id, details);
     }
 }

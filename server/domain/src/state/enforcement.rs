@@ -6,7 +6,7 @@
 use super::{ApplyTransaction, ClusterState};
 use crate::{
     ApplyRule, AuditActor, ChangeStatus, Command, CommandError, CommandOutput, EventKind,
-    FleetName, PolicyEnforcement, PolicyViolation, RecordKey, Rollout, RolloutAction, RolloutPhase,
+    FleetName, PolicyEnforcement, PolicyViolation, Rollout, RolloutAction, RolloutPhase,
     RolloutReason, TokenRole,
 };
 
@@ -60,14 +60,9 @@ impl ApplyTransaction<'_> {
         by: &str,
     ) -> Result<CommandOutput, CommandError> {
         self.state.ensure_fleet(fleet)?;
-        if self.state.enforcement(fleet) == enforcement {
+        if !self.state.enforcements.set(fleet.clone(), enforcement) {
             return Ok(CommandOutput::Unchanged);
         }
-        match enforcement {
-            Some(enforcement) => self.state.enforcements.insert(fleet.clone(), enforcement),
-            None => self.state.enforcements.remove(fleet),
-        };
-        self.mark_changed(RecordKey::Enforcement(fleet.clone()));
         let status = describe_enforcement(enforcement);
         let text = format!("{by} set the policy of fleet {fleet} to {status}");
         self.emit(EventKind::PolicyChanged, text).fleet(fleet);

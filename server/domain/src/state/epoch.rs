@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::{ApplyTransaction, ClusterState};
 use crate::{
-    ActiveSecretRecord, ApplyRule, CommandError, CommandOutput, EventKind, FormerGroup, ManagerId,
-    NewEpoch, NewEpochReason, RecordKey,
+    ActiveSecretRecord, ApplyRule, CommandError, CommandOutput, EventKind, FormerGroup, NewEpoch,
+    NewEpochReason,
 };
 
 impl ClusterState {
@@ -50,7 +50,6 @@ impl ApplyTransaction<'_> {
         // Accept the entry's timestamp however far ahead it is: an operator issued this command, and the state may be days old.
         self.state.clock.hold = None;
         self.set_time(self.entry_time_ms.max(self.now));
-        self.mark_changed(RecordKey::Clock);
         let ended = FormerGroup {
             group_id: former,
             epoch: self.state.meta.epoch,
@@ -62,16 +61,14 @@ impl ApplyTransaction<'_> {
         while self.state.lineage.len() > FormerGroup::MAX_RECORDS {
             self.state.lineage.pop_front();
         }
-        self.mark_changed(RecordKey::Lineage);
         self.state.meta.group_id = Some(new.group_id);
         self.state.meta.epoch = new.epoch;
         self.state.meta.leader = None;
         // Reset the secret in use. The state may predate the last rotation and refer to a secret that no longer exists.
-        if self.state.secret != ActiveSecretRecord::default() {
-            self.state.secret = ActiveSecretRecord::default();
-            self.mark_changed(RecordKey::Secret);
-        }
-        self.remove_managers_except(new.manager_id);
+        self.state.secret.set(ActiveSecretRecord::default());
+        self.state
+            .managers
+            .remove_where(|id, _| *id != new.manager_id);
         if new.cause == NewEpochReason::Restored {
             self.end_sessions_after_restore();
         }
@@ -83,20 +80,6 @@ impl ApplyTransaction<'_> {
         let message = format!("{}; now group {group}, epoch {epoch}", new.message);
         self.emit(kind, message);
         Ok(CommandOutput::Done)
-    }
-
-    fn remove_managers_except(&mut self, survivor: ManagerId) {
-        let removed: Vec<ManagerId> = self
-            .state
-            .managers
-            .keys()
-            .filter(|id| **id != survivor)
-            .copied()
-            .collect();
-        for id in removed {
-            self.state.managers.remove(&id);
-            self.mark_changed(RecordKey::Manager(id));
-        }
     }
 }
 

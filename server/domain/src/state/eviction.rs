@@ -3,7 +3,7 @@
 use super::series::MAX_DROPPED_PER_TICK;
 use super::{ApplyTransaction, ClusterState};
 use crate::series::{HOUR_MS, MINUTE_MS, TieredWindowKey, WindowTier};
-use crate::{ApplyRule, Millis, RecordKey};
+use crate::{ApplyRule, Millis};
 
 /// The windows of some tiers that are older than an age.
 struct EvictionStage {
@@ -62,7 +62,6 @@ impl ApplyTransaction<'_> {
         }
         if evicted > 0 {
             self.state.series_meta.evicted += evicted as u64;
-            self.mark_changed(RecordKey::SeriesMeta);
         }
     }
 }

@@ -5,8 +5,8 @@
 
 use super::{ApplyTransaction, ClusterState};
 use crate::{
-    CommandError, CommandOutput, Digest, GrantSet, Identity, Millis, NewToken, RecordKey,
-    ResourceKey, TokenDetails, TokenId, TokenOrigin, TokenRecord, TokenScope,
+    CommandError, CommandOutput, Digest, GrantSet, Identity, Millis, NewToken, ResourceKey,
+    TokenDetails, TokenId, TokenOrigin, TokenRecord, TokenScope,
 };
 
 /// Beyond these limits, a new token replaces the one that would expire first.
@@ -108,10 +108,8 @@ impl ApplyTransaction<'_> {
         let id = record.id;
         let expires_ms = record.expires_ms;
         self.state.tokens.insert(id, record);
-        self.mark_changed(RecordKey::Token(id));
         if scope != TokenScope::default() {
             self.state.token_scopes.insert(id, scope);
-            self.mark_changed(RecordKey::TokenScope(id));
         }
         details.created_ms = Some(self.now);
         self.store_token_details(id, details);

@@ -2,7 +2,7 @@
 //! gets a specific error.
 
 use super::ApplyTransaction;
-use crate::{Millis, RecordKey, TokenId};
+use crate::{Millis, TokenId};
 
 /// How long a token is retained after its expiry time, even if it was used up earlier.
 const RETENTION_MS: Millis = 7 * 86_400_000;
@@ -68,24 +68,13 @@ impl ApplyTransaction<'_> {
 
     /// Removes a join token, and returns whether it existed.
     pub(super) fn remove_join_token(&mut self, id: TokenId) -> bool {
-        let existed = self.state.join_tokens.remove(&id).is_some();
-        if existed {
-            self.mark_changed(RecordKey::JoinToken(id));
-        }
-        existed
+        self.state.join_tokens.remove(&id).is_some()
     }
 
     /// Removes an API token with its scope and details.
     pub(super) fn remove_token(&mut self, id: TokenId) {
-        // A changed rule ends thousands of tokens at once, which is too many for the duplicate check.
-        if self.state.tokens.remove(&id).is_some() {
-            self.mark_changed_unique(RecordKey::Token(id));
-        }
-        if self.state.token_scopes.remove(&id).is_some() {
-            self.mark_changed_unique(RecordKey::TokenScope(id));
-        }
-        if self.state.token_details.remove(&id).is_some() {
-            self.mark_changed_unique(RecordKey::TokenDetails(id));
-        }
+        self.state.tokens.remove(&id);
+        self.state.token_scopes.remove(&id);
+        self.state.token_details.remove(&id);
     }
 }

@@ -3,7 +3,7 @@
 use super::{ApplyTransaction, ClusterState};
 use crate::{
     CanarySelector, CommandError, CommandOutput, EventKind, FleetName, NodeId, NodeLabels,
-    NodeState, RecordKey, RolloutFreeze, RolloutOptions, RolloutPolicy,
+    NodeState, RolloutFreeze, RolloutOptions, RolloutPolicy,
 };
 
 impl ClusterState {
@@ -138,7 +138,6 @@ impl ApplyTransaction<'_> {
                 format!("{by} removed the rollout policy of fleet {fleet}")
             }
         };
-        self.mark_changed(RecordKey::Policy(fleet.clone()));
         self.emit(EventKind::PolicyChanged, text).fleet(fleet);
         Ok(CommandOutput::Done)
     }
@@ -158,7 +157,6 @@ impl ApplyTransaction<'_> {
         } else {
             self.state.required_declarations.remove(fleet);
         }
-        self.mark_changed(RecordKey::RequiredDeclarations(fleet.clone()));
         let status = describe_declarations(is_required);
         let text = format!("{by} made declarations of losses {status} in fleet {fleet}");
         self.emit(EventKind::PolicyChanged, text).fleet(fleet);
@@ -195,7 +193,6 @@ impl ApplyTransaction<'_> {
                 )
             }
         };
-        self.mark_changed(RecordKey::Freeze(fleet.clone()));
         self.emit(kind, text).fleet(fleet);
         Ok(CommandOutput::Done)
     }
@@ -208,38 +205,21 @@ impl ApplyTransaction<'_> {
         if !self.state.nodes.contains_key(&node_id) {
             return Err(CommandError::NoSuchNode(node_id));
         }
-        let before = if labels.is_empty() {
-            self.state.labels.remove(&node_id)
-        } else {
-            self.state.labels.insert(node_id, labels.clone())
-        };
-        if before.unwrap_or_default() == *labels {
+        let labels = Some(labels.clone()).filter(|labels| !labels.is_empty());
+        if !self.state.labels.set(node_id, labels) {
             return Ok(CommandOutput::Unchanged);
         }
-        self.mark_changed(RecordKey::Labels(node_id));
         Ok(CommandOutput::Done)
     }
 
     /// Deletes the policy, freeze, judge settings, orders and rollouts of a fleet that is being removed.
     pub(super) fn remove_rollout_state(&mut self, fleet: &FleetName) {
-        if self.state.policies.remove(fleet).is_some() {
-            self.mark_changed(RecordKey::Policy(fleet.clone()));
-        }
-        if self.state.freezes.remove(fleet).is_some() {
-            self.mark_changed(RecordKey::Freeze(fleet.clone()));
-        }
-        if self.state.fleet_judges.remove(fleet).is_some() {
-            self.mark_changed(RecordKey::FleetJudge(fleet.clone()));
-        }
-        if self.state.enforcements.remove(fleet).is_some() {
-            self.mark_changed(RecordKey::Enforcement(fleet.clone()));
-        }
-        if self.state.required_declarations.remove(fleet).is_some() {
-            self.mark_changed(RecordKey::RequiredDeclarations(fleet.clone()));
-        }
-        if self.state.orders.remove(fleet).is_some() {
-            self.mark_changed(RecordKey::Orders(fleet.clone()));
-        }
+        self.state.policies.remove(fleet);
+        self.state.freezes.remove(fleet);
+        self.state.fleet_judges.remove(fleet);
+        self.state.enforcements.remove(fleet);
+        self.state.required_declarations.remove(fleet);
+        self.state.orders.remove(fleet);
         self.state.rollouts.remove_fleet(fleet);
         self.remove_legacy_records(fleet);
     }

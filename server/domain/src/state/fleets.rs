@@ -2,8 +2,8 @@
 
 use super::{ApplyTransaction, ClusterState};
 use crate::{
-    CommandError, CommandOutput, EventKind, FleetName, GatewayKind, NodeState, RecordKey,
-    TieredWindowKey, WindowTier,
+    CommandError, CommandOutput, EventKind, FleetName, GatewayKind, NodeState, TieredWindowKey,
+    WindowTier,
 };
 
 /// Maximum number of node names that a `FleetInUse` error lists.
@@ -29,7 +29,6 @@ impl ApplyTransaction<'_> {
             return Ok(created);
         }
         self.state.fleet_gateways.insert(name.clone(), gateway);
-        self.mark_changed(RecordKey::FleetGateway(name.clone()));
         Ok(CommandOutput::Done)
     }
 
@@ -47,13 +46,12 @@ impl ApplyTransaction<'_> {
         }
         self.ensure_no_nodes(name)?;
         self.state.fleets.remove(name);
-        self.mark_changed(RecordKey::Fleet(name.clone()));
-        if self.state.fleet_gateways.remove(name).is_some() {
-            self.mark_changed(RecordKey::FleetGateway(name.clone()));
-        }
+        self.state.fleet_gateways.remove(name);
         self.remove_rollout_state(name);
         self.clear_access_list(name);
-        self.remove_objectives(name);
+        self.state
+            .objectives
+            .remove_where(|(fleet, _), _| fleet == name);
         self.remove_teams(name);
         self.end_rights_in_missing_fleets();
         self.remove_promotion_state(name);
@@ -64,12 +62,9 @@ impl ApplyTransaction<'_> {
         self.prune_files();
         self.prune_input_usage();
         self.prune_side_records();
-        let tokens = self.state.join_tokens.values();
-        let tokens = tokens.filter(|token| token.fleet == *name);
-        for id in tokens.map(|token| token.id).collect::<Vec<_>>() {
-            self.state.join_tokens.remove(&id);
-            self.mark_changed_unique(RecordKey::JoinToken(id));
-        }
+        self.state
+            .join_tokens
+            .remove_where(|_, token| token.fleet == *name);
         let text = match version_count {
             0 => format!("{by} removed fleet {name}, which had no version"),
             1 => format!("{by} removed fleet {name} and its version"),

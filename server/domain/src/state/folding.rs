@@ -5,7 +5,7 @@ use super::{ApplyTransaction, ClusterState};
 use crate::series::{
     FOLD_AFTER_MS, HOUR_MS, MINUTE_MS, StoredWindowRef, TieredWindowKey, WindowTier, align_down,
 };
-use crate::{ApplyRule, FleetName, Millis, RecordKey};
+use crate::{ApplyRule, FleetName, Millis};
 
 /// Maximum number of minutes that one tick folds. Even an idle group ticks once a minute, so a backlog always shrinks.
 const MAX_MINUTES_PER_TICK: usize = 16;
@@ -49,10 +49,7 @@ impl ApplyTransaction<'_> {
             let minute = self.state.series_meta.folded_until_ms;
             let fleets = self.state.next_fleets_to_fold(minute, &mut folded_bytes);
             self.fold_minute(minute, &fleets);
-            if self.state.last_folded_fleet != fleets.through {
-                self.state.last_folded_fleet = fleets.through;
-                self.mark_changed(RecordKey::LastFoldedFleet);
-            }
+            self.state.last_folded_fleet.set(fleets.through);
             if self.state.is_folding() {
                 return;
             }
@@ -63,7 +60,6 @@ impl ApplyTransaction<'_> {
     fn set_folded_until(&mut self, until_ms: Millis) {
         if self.state.series_meta.folded_until_ms != until_ms {
             self.state.series_meta.folded_until_ms = until_ms;
-            self.mark_changed(RecordKey::SeriesMeta);
         }
     }
 
@@ -104,7 +100,7 @@ impl ClusterState {
     /// The fleet's minutes before this time are in its hours and its total.
     pub(crate) fn folded_until_ms(&self, fleet: &FleetName) -> Millis {
         let until_ms = self.series_meta.folded_until_ms;
-        match &self.last_folded_fleet {
+        match &*self.last_folded_fleet {
             Some(last) if fleet <= last => until_ms + MINUTE_MS,
             _ => until_ms,
         }
@@ -113,7 +109,7 @@ impl ClusterState {
     /// Adds the size of their totals to `folded_bytes`.
     fn next_fleets_to_fold(&self, minute: Millis, folded_bytes: &mut u64) -> FleetRange {
         let mut fleets = FleetRange {
-            after: self.last_folded_fleet.clone(),
+            after: Option::clone(&self.last_folded_fleet),
             through: None,
         };
         if !self.has_rule(ApplyRule::PartialFolds) {

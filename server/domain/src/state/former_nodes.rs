@@ -1,7 +1,7 @@
 //! Retains the names of removed nodes. A node's record is deleted a day after its removal, but its statistics stay for a month.
 
 use super::ApplyTransaction;
-use crate::{ClusterState, FormerNode, NodeId, NodeRecord, RecordKey, WindowTier};
+use crate::{ClusterState, FormerNode, NodeId, NodeRecord, WindowTier};
 
 /// Maximum number of former nodes. The one that was removed first is evicted first.
 pub(super) const MAX_FORMER_NODES: usize = 4_096;
@@ -40,7 +40,6 @@ impl ApplyTransaction<'_> {
             reason: reason.to_owned(),
         };
         self.state.former_nodes.insert(node.id, former);
-        self.mark_changed(RecordKey::FormerNode(node.id));
         if self.state.former_nodes.len() > MAX_FORMER_NODES {
             let all = self.state.former_nodes.values();
             let oldest = all.min_by_key(|node| (node.removed_ms, node.id));
@@ -60,9 +59,7 @@ impl ApplyTransaction<'_> {
 
     /// Deletes a former node's entry, when the node has returned or its statistics have expired.
     pub(super) fn remove_former_node(&mut self, id: NodeId) {
-        if self.state.former_nodes.remove(&id).is_some() {
-            self.mark_changed(RecordKey::FormerNode(id));
-        }
+        self.state.former_nodes.remove(&id);
     }
 
     /// Deletes the former nodes whose statistics have expired. Runs on every tick.

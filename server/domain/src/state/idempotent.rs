@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::ApplyTransaction;
-use crate::{Command, CommandError, CommandOutput, Digest, IdempotencyRecord, RecordKey};
+use crate::{Command, CommandError, CommandOutput, Digest, IdempotencyRecord};
 
 impl ApplyTransaction<'_> {
     pub(super) fn apply_idempotent(
@@ -48,12 +48,9 @@ impl ApplyTransaction<'_> {
         };
         if let Some(old) = self.state.idempotency.insert(key.into(), Arc::new(record)) {
             self.state.idempotency_age.remove(&(old.at_ms, old.index));
-            self.mark_changed(RecordKey::IdempotencyAge(old.at_ms, old.index));
         }
         let age = (self.now, self.index);
         self.state.idempotency_age.insert(age, key.into());
-        self.mark_changed(RecordKey::Idempotency(key.into()));
-        self.mark_changed(RecordKey::IdempotencyAge(age.0, age.1));
         self.prune_idempotency_keys();
         result
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::{ApplyTransaction, ClusterState};
 use crate::{
     ApplyRule, CommandError, CommandOutput, Incident, IncidentAcknowledgement, IncidentKey,
-    IncidentSilence, LabelMatchers, LabelSilence, MINUTE_MS, RecordKey, SAFE_DEFAULTS_LEVEL,
+    IncidentSilence, LabelMatchers, LabelSilence, MINUTE_MS, SAFE_DEFAULTS_LEVEL,
 };
 
 const MAX_SILENCES: usize = 1_000;
@@ -114,21 +114,12 @@ impl ApplyTransaction<'_> {
         })?;
         let has_changed = output != CommandOutput::Unchanged;
         if !is_for_team {
-            return Ok(self.remove_team_acknowledgement(id) || has_changed);
+            return Ok(self.state.team_acknowledgements.remove(&id).is_some() || has_changed);
         }
         if has_changed {
             self.state.team_acknowledgements.insert(id, ());
-            self.mark_changed(RecordKey::TeamAcknowledgement(id));
         }
         Ok(has_changed)
-    }
-
-    pub(super) fn remove_team_acknowledgement(&mut self, id: u64) -> bool {
-        let existed = self.state.team_acknowledgements.remove(&id).is_some();
-        if existed {
-            self.mark_changed(RecordKey::TeamAcknowledgement(id));
-        }
-        existed
     }
 
     /// Sets the end of the incident's silence, which is now without a duration.
@@ -202,7 +193,6 @@ impl ApplyTransaction<'_> {
         if let Some(silence) = self.state.label_silences.get_mut(&id) {
             silence.ends_ms = silence.ends_ms.min(ends_ms);
             silence.starts_ms = silence.starts_ms.min(silence.ends_ms);
-            self.mark_changed(RecordKey::LabelSilence(id));
         }
     }
 
@@ -215,7 +205,7 @@ impl ApplyTransaction<'_> {
         if stored.filter(|stored| self.now < stored.until_ms) == silence.as_ref() {
             return Ok(CommandOutput::Unchanged);
         }
-        let mut silences = self.state.silences.clone();
+        let mut silences = imbl::OrdMap::clone(&self.state.silences);
         silences = silences
             .into_iter()
             .filter(|(other, stored)| *other != key && self.now < stored.until_ms)
@@ -227,8 +217,7 @@ impl ApplyTransaction<'_> {
                 limit: MAX_SILENCES as u64,
             });
         }
-        self.state.silences = silences;
-        self.mark_changed(RecordKey::Silences);
+        *self.state.silences = silences;
         Ok(CommandOutput::Done)
     }
 }

@@ -8,7 +8,7 @@ use super::{ApplyTransaction, ClusterState};
 use crate::{
     CommandError, CommandOutput, DeliveredState, Incident, IncidentCommand, IncidentObservation,
     IncidentSilence, IncidentStatus, MAX_INCIDENTS, MAX_OPEN_INCIDENTS, MINUTE_MS, Millis,
-    RecordKey, format_duration,
+    format_duration,
 };
 
 /// An incident that opens within this time after the previous one with its key is a recurrence.
@@ -189,11 +189,8 @@ impl ApplyTransaction<'_> {
             return;
         };
         self.state.incidents.remove(&id);
-        self.mark_changed(RecordKey::Incident(id));
-        self.remove_team_acknowledgement(id);
-        if self.state.incident_details.remove(&id).is_some() {
-            self.mark_changed(RecordKey::IncidentDetails(id));
-        }
+        self.state.team_acknowledgements.remove(&id);
+        self.state.incident_details.remove(&id);
     }
 
     pub(super) fn change_incident(
@@ -211,7 +208,6 @@ impl ApplyTransaction<'_> {
     }
 
     fn store_incident(&mut self, incident: Incident) -> CommandOutput {
-        self.mark_changed(RecordKey::Incident(incident.id));
         self.state.incidents.insert(incident.id, Arc::new(incident));
         CommandOutput::Done
     }

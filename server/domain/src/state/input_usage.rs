@@ -6,9 +6,7 @@ use krakend_usage::NameMatch;
 
 use super::{ApplyTransaction, ClusterState};
 use crate::input_usage::{ENDPOINT_RETENTION_MS, MAX_COUNTED_ENDPOINTS};
-use crate::{
-    CommandOutput, CountedEndpoint, FleetName, InputReport, InputUsage, NodeId, RecordKey,
-};
+use crate::{CommandOutput, CountedEndpoint, FleetName, InputReport, InputUsage, NodeId};
 
 impl ClusterState {
     /// `None` if no node has reported a successful request, which does not prove that there was none.
@@ -24,12 +22,12 @@ impl ClusterState {
     /// The state that a backup stores. It lacks the names that clients chose, which may be their data.
     pub fn for_backup(&self) -> Self {
         let mut state = self.clone();
-        for (key, usage) in &self.input_usage {
+        for (key, usage) in &*self.input_usage {
             let mut usage = InputUsage::clone(usage);
             usage
                 .names
                 .retain(|_, name| name.matched == NameMatch::Listed);
-            state.input_usage.insert(key.clone(), Arc::new(usage));
+            state.input_usage.load(key.clone(), Arc::new(usage));
         }
         state
     }
@@ -51,23 +49,16 @@ impl ApplyTransaction<'_> {
             if all.len() >= MAX_COUNTED_ENDPOINTS && !all.contains_key(&key) {
                 continue;
             }
-            Arc::make_mut(all.entry(key).or_default()).add(counts, self.now);
-            self.mark_changed_unique(RecordKey::InputUsage(fleet.clone(), endpoint.clone()));
+            Arc::make_mut(all.get_or_insert_with(key, Default::default)).add(counts, self.now);
         }
         CommandOutput::Done
     }
 
     /// Drops the counts of idle endpoints, and of removed fleets.
     pub(super) fn prune_input_usage(&mut self) {
-        let all = self.state.input_usage.iter();
-        let expired = all.filter(|((fleet, _), usage)| {
-            self.now >= usage.reported_ms + ENDPOINT_RETENTION_MS
-                || self.state.fleet(fleet).is_none()
+        let fleets = &self.state.fleets;
+        self.state.input_usage.remove_where(|(fleet, _), usage| {
+            self.now >= usage.reported_ms + ENDPOINT_RETENTION_MS || !fleets.contains_key(fleet)
         });
-        for key in Vec::from_iter(expired.map(|(key, _)| key.clone())) {
-            self.state.input_usage.remove(&key);
-            let (fleet, endpoint) = key;
-            self.mark_changed_unique(RecordKey::InputUsage(fleet, endpoint));
-        }
     }
 }

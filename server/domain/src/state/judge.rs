@@ -7,7 +7,7 @@ use crate::rollout::STATISTICS_TIMEOUT_MS;
 use crate::{
     ApplyRule, ClusterEvent, CommandError, CommandOutput, ComparisonDetails, EventKind,
     ExternalCheck, FleetJudgeConfig, FleetName, JudgeOptions, JudgeSettings, MAX_EXTERNAL_CHECKS,
-    Millis, RecordKey, Rollout, RolloutPhase, RolloutReason,
+    Millis, Rollout, RolloutPhase, RolloutReason,
 };
 
 static DEFAULT_FLEET_JUDGE: LazyLock<FleetJudgeConfig> = LazyLock::new(FleetJudgeConfig::default);
@@ -123,7 +123,6 @@ impl ApplyTransaction<'_> {
         } else {
             self.state.fleet_judges.insert(fleet.clone(), judge);
         }
-        self.mark_changed(RecordKey::FleetJudge(fleet.clone()));
         self.emit(EventKind::PolicyChanged, event).fleet(fleet);
         Ok(CommandOutput::Done)
     }

@@ -2,8 +2,7 @@
 
 use super::{ApplyTransaction, ClusterState};
 use crate::{
-    ApplyRule, CommandOutput, Day, FleetName, RecordKey, UsageBatch, UsageBlockKey, UsageKind,
-    UsageSlot,
+    ApplyRule, CommandOutput, Day, FleetName, UsageBatch, UsageBlockKey, UsageKind, UsageSlot,
 };
 
 /// Usage takes at most the size limit of the statistics divided by this, so that many keys cannot
@@ -25,7 +24,6 @@ impl ClusterState {
 }
 
 impl ApplyTransaction<'_> {
-    /// The slots must be distinct.
     pub(super) fn record_daily_usage(
         &mut self,
         fleet: &FleetName,
@@ -36,8 +34,8 @@ impl ApplyTransaction<'_> {
             let first_day = Day::of(self.state.usage_known_since(kind, self.now));
             for (slot, batch) in batches {
                 let key = UsageBlockKey::new(kind, fleet, *slot);
-                if slot.day >= first_day && self.state.key_usage.merge(&key, batch) {
-                    self.mark_changed_unique(RecordKey::KeyUsage(key));
+                if slot.day >= first_day {
+                    self.state.key_usage.merge(&key, batch);
                 }
             }
         }
@@ -68,8 +66,7 @@ impl ApplyTransaction<'_> {
         let oldest = self.state.key_usage.oldest_day(kind);
         if let Some(key) = oldest.first() {
             let since_ms = Day(key.day.0 + 1).start_ms().min(self.now);
-            self.state.key_usage.complete_since.insert(kind, since_ms);
-            self.mark_changed(RecordKey::KeyUsageStart);
+            self.state.usage_start.insert(kind, since_ms);
         }
         self.drop_usage(oldest);
     }
@@ -78,10 +75,9 @@ impl ApplyTransaction<'_> {
     /// remains from a clock that was reset.
     pub(super) fn settle_usage_start(&mut self) {
         for kind in UsageKind::ALL {
-            let since = &mut self.state.key_usage.complete_since;
+            let since = &mut self.state.usage_start;
             if since.get(&kind).is_none_or(|since_ms| *since_ms > self.now) {
                 since.insert(kind, self.now);
-                self.mark_changed(RecordKey::KeyUsageStart);
             }
         }
     }
@@ -94,7 +90,6 @@ impl ApplyTransaction<'_> {
     fn drop_usage(&mut self, keys: Vec<UsageBlockKey>) {
         for key in keys {
             self.state.key_usage.remove(&key);
-            self.mark_changed_unique(RecordKey::KeyUsage(key));
         }
     }
 }

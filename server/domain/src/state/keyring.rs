@@ -3,7 +3,7 @@
 use super::ApplyTransaction;
 use crate::{
     ClusterState, CommandError, CommandOutput, EventKind, GossipKeyId, GossipKeyRecord,
-    GossipKeyring, NodeId, NodeState, RecordKey,
+    GossipKeyring, NodeId, NodeState,
 };
 
 /// Maximum number of node names that a `GossipKeyNotDistributed` error lists.
@@ -18,7 +18,7 @@ impl ClusterState {
     /// Whether the initial key encrypts packets. It does not in a group that began below level 15,
     /// because nodes that are cut off from the managers could not follow the switch.
     pub fn encrypts_initial_gossip_key(&self) -> bool {
-        self.encrypts_initial_gossip_key
+        *self.encrypts_initial_gossip_key
     }
 
     /// The latest key ring revision that a node has acknowledged, or 0 if there is none.
@@ -39,12 +39,10 @@ impl ClusterState {
 
 impl ApplyTransaction<'_> {
     pub(super) fn encrypt_initial_gossip_key(&mut self) {
-        self.state.encrypts_initial_gossip_key = true;
-        self.mark_changed(RecordKey::GossipEncryption);
+        *self.state.encrypts_initial_gossip_key = true;
         // A new revision makes the sessions of early nodes send the ring again.
         if self.state.nodes().next().is_some() {
             self.state.keyring.revision += 1;
-            self.mark_changed(RecordKey::Keyring);
         }
     }
 
@@ -88,7 +86,7 @@ impl ApplyTransaction<'_> {
         };
         let installed_revision = installed_revision.ok_or(CommandError::NoSuchGossipKey)?;
         self.ensure_keyring_acked(installed_revision)?;
-        let ring = &mut self.state.keyring;
+        let ring = &mut *self.state.keyring;
         ring.revision += 1;
         ring.in_use = id;
         ring.in_use_revision = ring.revision;
@@ -124,7 +122,7 @@ impl ApplyTransaction<'_> {
         // Require every live node to have switched to the current signing key. A node that still signs with the removed key would
         // appear dead to the others.
         self.ensure_keyring_acked(ring.in_use_revision)?;
-        let ring = &mut self.state.keyring;
+        let ring = &mut *self.state.keyring;
         ring.revision += 1;
         match id {
             Some(id) => ring.keys.retain(|key| key.id != id),
@@ -151,7 +149,6 @@ impl ApplyTransaction<'_> {
             return Ok(CommandOutput::Unchanged);
         }
         self.state.keyring_acks.insert(node_id, revision);
-        self.mark_changed(RecordKey::KeyringHeld(node_id));
         Ok(CommandOutput::Done)
     }
 
@@ -169,7 +166,6 @@ impl ApplyTransaction<'_> {
     }
 
     fn keyring_changed(&mut self, text: String) -> Result<CommandOutput, CommandError> {
-        self.mark_changed(RecordKey::Keyring);
         self.emit(EventKind::GossipKeysChanged, text);
         Ok(CommandOutput::Done)
     }
@@ -277,7 +273,7 @@ mod tests {
         let records: Vec<_> = state.records().collect();
         let loaded = ClusterState::from_records(records).expect("its own records");
         assert_eq!(loaded.keyring(), state.keyring());
-        assert_eq!(loaded.keyring_acks, state.keyring_acks);
+        assert_eq!(*loaded.keyring_acks, *state.keyring_acks);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use super::ApplyTransaction;
 use crate::{
     CommandError, CommandOutput, Digest, EventKind, LicenseCheck, LicenseRecord, LicenseStatus,
-    ManagerId, RecordKey, WatchTopic,
+    ManagerId, WatchTopic,
 };
 
 /// Maximum number of managers whose verification results are stored. Real groups are far smaller.
@@ -19,8 +19,7 @@ impl ApplyTransaction<'_> {
         let (by, nodes) = (record.installed_by.clone(), record.claims.max_nodes);
         let subscriber = record.claims.subscriber.clone();
         let claims = Box::new(record.claims.clone());
-        self.state.license = Some(record);
-        self.mark_changed(RecordKey::License);
+        *self.state.license = Some(record);
         self.emit(
             EventKind::LicenseInstalled,
             self.state.text_for_level(
@@ -37,10 +36,9 @@ impl ApplyTransaction<'_> {
     }
 
     pub(super) fn apply_remove_license(&mut self, by: &str) -> Result<CommandOutput, CommandError> {
-        if self.state.license.take().is_none() {
+        if !self.state.license.set(None) {
             return Ok(CommandOutput::Unchanged);
         }
-        self.mark_changed(RecordKey::License);
         self.emit(
             EventKind::LicenseRemoved,
             format!("{by} removed the licence"),
@@ -55,7 +53,7 @@ impl ApplyTransaction<'_> {
         let changed = before.is_some_and(|before| before != status.state);
         let is_new_notice = self.record_expiry_notice(status.notice_days);
         if changed {
-            self.touch_topic(WatchTopic::License);
+            self.wake(WatchTopic::License);
             let text = self.license_text(&status);
             self.emit(EventKind::LicenseStateChanged, text);
         } else if is_new_notice {
@@ -71,7 +69,6 @@ impl ApplyTransaction<'_> {
             return false;
         }
         self.state.license_tracking.notified_days = reached;
-        self.mark_changed(RecordKey::LicenseNotes);
         reached.is_some_and(|reached| notified.is_none_or(|notified| reached < notified))
     }
 
@@ -99,7 +96,6 @@ impl ApplyTransaction<'_> {
             problem: problem.map(Into::into),
         };
         let before = checks.insert(manager_id, check);
-        self.mark_changed(RecordKey::LicenseNotes);
         let before = before.and_then(|check| check.problem);
         let name = match self.state.managers.get(&manager_id) {
             Some(manager) => manager.name.clone(),

@@ -6,7 +6,7 @@ use uuid::Uuid;
 use super::{ApplyTransaction, FleetRecord};
 use crate::{
     ApplyRule, CommandError, CommandOutput, EventKind, FleetName, IdempotencyRecord, ManagerChange,
-    ManagerId, ManagerRecord, Millis, NodeRecord, NodeState, RecordKey, TokenRecord, WatchTopic,
+    ManagerId, ManagerRecord, Millis, NodeRecord, NodeState, TokenRecord, WatchTopic,
 };
 
 /// How long one-minute statistics windows are retained.
@@ -41,11 +41,9 @@ impl ApplyTransaction<'_> {
                 generation: 0,
             },
         );
-        self.mark_changed(RecordKey::Fleet(name));
         self.state
             .tokens
             .insert(first_token.id, first_token.clone());
-        self.mark_changed(RecordKey::Token(first_token.id));
         self.emit(EventKind::GroupFormed, format!("group {group_id} formed"));
         Ok(CommandOutput::Done)
     }
@@ -54,12 +52,11 @@ impl ApplyTransaction<'_> {
         &mut self,
         record: &ManagerRecord,
     ) -> Result<CommandOutput, CommandError> {
-        let before = self.state.managers.insert(record.id, record.clone());
-        if before.as_ref() == Some(record) {
+        let is_new = !self.state.managers.contains_key(&record.id);
+        if !self.state.managers.set(record.id, Some(record.clone())) {
             return Ok(CommandOutput::Unchanged);
         }
-        self.mark_changed(RecordKey::Manager(record.id));
-        if before.is_none() {
+        if is_new {
             self.emit(EventKind::ManagerJoined, format!("{} joined", record.name))
                 .subject(record.id, &record.name);
         }
@@ -75,7 +72,7 @@ impl ApplyTransaction<'_> {
             return Ok(CommandOutput::Unchanged);
         }
         self.state.meta.leader = Some((manager_id, term));
-        self.touch_topic(WatchTopic::Managers);
+        self.wake(WatchTopic::Managers);
         let name = match self.state.managers.get(&manager_id) {
             Some(manager) => manager.name.clone(),
             None => manager_id.to_string(),
@@ -97,10 +94,10 @@ impl ApplyTransaction<'_> {
         change: ManagerChange,
         by: &str,
     ) -> Result<CommandOutput, CommandError> {
-        if change == ManagerChange::Removed && self.state.managers.remove(&id).is_some() {
-            self.mark_changed(RecordKey::Manager(id));
+        if change == ManagerChange::Removed {
+            self.state.managers.remove(&id);
         }
-        self.touch_topic(WatchTopic::Managers);
+        self.wake(WatchTopic::Managers);
         let (kind, description) = match change {
             ManagerChange::Promoted => (EventKind::ManagerPromoted, "is a voter"),
             ManagerChange::Removed => (EventKind::ManagerRemoved, "was removed"),
@@ -142,7 +139,6 @@ impl ApplyTransaction<'_> {
             generation: 0,
         };
         self.state.fleets.insert(name.clone(), fleet);
-        self.mark_changed(RecordKey::Fleet(name.clone()));
         self.emit(
             EventKind::FleetCreated,
             format!("{by} created fleet {name}"),
@@ -161,7 +157,7 @@ impl ApplyTransaction<'_> {
             return Ok(CommandOutput::Unchanged);
         }
         self.state.meta.feature_level = level;
-        self.touch_topic(WatchTopic::Managers);
+        self.wake(WatchTopic::Managers);
         self.emit(
             EventKind::FeatureLevelRaised,
             format!("{by} raised the feature level from {before} to {level}"),
@@ -219,8 +215,6 @@ impl ApplyTransaction<'_> {
             }
             self.state.idempotency_age.remove(&age);
             self.state.idempotency.remove(&key);
-            self.mark_changed(RecordKey::IdempotencyAge(age.0, age.1));
-            self.mark_changed(RecordKey::Idempotency(key.to_string()));
         }
     }
 
@@ -253,20 +247,12 @@ impl ApplyTransaction<'_> {
             }
             self.state.nodes.remove(&id);
             self.state.recent_samples.remove(&id);
-            self.mark_changed(RecordKey::Node(id));
-            self.mark_changed(RecordKey::Recent(id));
-            if self.state.gossip_blockages.remove(&id).is_some() {
-                self.mark_changed(RecordKey::NodeNote(id));
-            }
-            if self.state.certificates.remove(&id).is_some() {
-                self.mark_changed(RecordKey::Certificate(id));
-            }
-            if self.state.metrics_addresses.remove(&id).is_some() {
-                self.mark_changed(RecordKey::MetricsAddress(id));
-            }
-            if self.state.keyring_acks.remove(&id).is_some() {
-                self.mark_changed(RecordKey::KeyringHeld(id));
-            }
+            // The stored index of this topic changes even if the node had no samples.
+            self.wake(WatchTopic::Statistics);
+            self.state.gossip_blockages.remove(&id);
+            self.state.certificates.remove(&id);
+            self.state.metrics_addresses.remove(&id);
+            self.state.keyring_acks.remove(&id);
         }
     }
 }

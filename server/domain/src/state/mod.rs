@@ -48,7 +48,7 @@ mod persist;
 mod promotion;
 mod pruning;
 mod read;
-mod record_keys;
+mod records;
 mod removed_managers;
 mod restore_review;
 mod revoked_nodes;
@@ -60,7 +60,6 @@ mod seat_count;
 mod secret;
 mod series;
 mod serving;
-mod sharing;
 mod sign_in;
 mod sign_out;
 mod stale_series;
@@ -75,124 +74,18 @@ mod uploads;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
-
-use bytes::Bytes;
-use imbl::{OrdMap, OrdSet, Vector};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::change::{Change, ChangeCounters, OwnerRecord};
-use crate::rollout::FleetVersionAssignments;
-use crate::series::WindowStore;
-use crate::table::Table;
 use crate::{
-    ActiveSecretRecord, AlarmEventKey, ApplyOutcome, AuditChain, BackupStatus, ClockRecord,
-    ClusterEvent, Command, CommandError, CommandOutput, Destination, Digest, DrainOrder, EventKind,
-    FileDrift, FleetName, FormerGroup, FormerNode, GatewayKind, GossipBlockage, GossipKeyring,
-    IdempotencyRecord, Incident, IncidentKey, IncidentSilence, JoinTokenRecord, LicenseRecord,
-    LicenseState, LicenseTracking, LogEntry, ManagerId, ManagerRecord, Millis, NodeAddressChange,
-    NodeCertificateInfo, NodeId, NodeLabels, NodeProfile, PendingUpload, Rollout, RolloutFreeze,
-    RolloutPolicy, SampleSummary, SeriesMeta, TokenId, TokenRecord, TokenScope, TopicChanges,
-    VersionRecord, WindowKey, statistics::LegacyNodeWindow,
+    ApplyOutcome, Command, CommandError, CommandOutput, EventKind, FleetName, LicenseState,
+    LogEntry, ManagerId, Millis,
 };
 pub use bundle_files::StoredBundleFile;
-use node_table::NodeTable;
+pub use persist::RecordDecodeError;
 pub use pruning::{DEFAULT_KEEP_VERSIONS, MAX_VERSION_RECORDS, MIN_KEEP_VERSIONS};
+pub use records::{ClusterState, RecordKey};
 use transaction::ApplyTransaction;
-
-/// Everything that the managers agree on. Cloning is cheap: the maps share their structure.
-#[derive(Clone, Debug, Default)]
-pub struct ClusterState {
-    pub(crate) meta: ClusterMeta,
-    pub(crate) managers: OrdMap<ManagerId, ManagerRecord>,
-    pub(crate) nodes: NodeTable,
-    pub(crate) recent_samples: OrdMap<NodeId, Vector<SampleSummary>>,
-    pub(crate) fleets: OrdMap<FleetName, FleetRecord>,
-    pub(crate) versions: Table<VersionRecord>,
-    pub(crate) license: Option<LicenseRecord>,
-    pub(crate) tokens: OrdMap<TokenId, TokenRecord>,
-    pub(crate) join_tokens: OrdMap<TokenId, JoinTokenRecord>,
-    /// Statistics recorded while the group was below the first release's feature level.
-    pub(crate) legacy_windows: OrdMap<WindowKey, Arc<LegacyNodeWindow>>,
-    pub(crate) events: OrdMap<(u64, u32), Arc<ClusterEvent>>,
-    pub(crate) idempotency: OrdMap<Arc<str>, Arc<IdempotencyRecord>>,
-    pub(crate) idempotency_age: OrdMap<(Millis, u64), Arc<str>>,
-    /// The former groups that this state belonged to, oldest first.
-    pub(crate) lineage: Vector<FormerGroup>,
-    pub(crate) backup: BackupStatus,
-    pub(crate) clock: ClockRecord,
-    pub(crate) topics: TopicChanges,
-    pub(crate) uploads: OrdMap<Uuid, PendingUpload>,
-    pub(crate) upload_chunks: OrdMap<(Uuid, u32), Bytes>,
-    pub(crate) secret: ActiveSecretRecord,
-    pub(crate) certificates: OrdMap<NodeId, NodeCertificateInfo>,
-    pub(crate) license_tracking: LicenseTracking,
-    pub(crate) gossip_blockages: OrdMap<NodeId, GossipBlockage>,
-    pub(crate) keyring: GossipKeyring,
-    pub(crate) encrypts_initial_gossip_key: bool,
-    pub(crate) keyring_acks: OrdMap<NodeId, u64>,
-    pub(crate) series: WindowStore,
-    pub(crate) series_meta: SeriesMeta,
-    /// The fleets up to this one have folded the minute at [`SeriesMeta::folded_until_ms`] already.
-    pub(crate) last_folded_fleet: Option<FleetName>,
-    pub(crate) budget: Option<crate::StateBudget>,
-    pub(crate) metrics_addresses: OrdMap<NodeId, String>,
-    /// One chain for each [`crate::AuditTrail`], in its order.
-    pub(crate) audit: [AuditChain; 3],
-    pub(crate) token_scopes: OrdMap<TokenId, TokenScope>,
-    pub(crate) drains: OrdMap<NodeId, DrainOrder>,
-    pub(crate) drifts: OrdMap<NodeId, FileDrift>,
-    /// The ids of removed managers, oldest first.
-    pub(crate) removed_managers: Vector<ManagerId>,
-    pub(crate) address_changes: OrdMap<NodeId, NodeAddressChange>,
-    pub(crate) former_nodes: OrdMap<NodeId, FormerNode>,
-    /// The gateway kind that operators declared for each fleet.
-    pub(crate) fleet_gateways: OrdMap<FleetName, GatewayKind>,
-    /// The alarms whose start has been reported as an event, but not their end.
-    pub(crate) raised_alarms: OrdSet<AlarmEventKey>,
-    pub(crate) policies: OrdMap<FleetName, RolloutPolicy>,
-    pub(crate) freezes: OrdMap<FleetName, RolloutFreeze>,
-    pub(crate) orders: OrdMap<FleetName, FleetVersionAssignments>,
-    pub(crate) rollouts: Table<Rollout>,
-    pub(crate) labels: OrdMap<NodeId, NodeLabels>,
-    pub(crate) files: OrdMap<(FleetName, Digest), StoredBundleFile>,
-    pub(crate) node_profiles: OrdMap<NodeId, NodeProfile>,
-    pub(crate) revoked_nodes: OrdMap<NodeId, Millis>,
-    pub(crate) fleet_judges: OrdMap<FleetName, crate::FleetJudgeConfig>,
-    pub(crate) incidents: OrdMap<u64, Arc<Incident>>,
-    pub(crate) silences: OrdMap<IncidentKey, IncidentSilence>,
-    pub(crate) destinations: OrdMap<String, Arc<Destination>>,
-    pub(crate) access_lists: OrdMap<FleetName, crate::AccessList>,
-    pub(crate) token_details: OrdMap<TokenId, crate::TokenDetails>,
-    pub(crate) access_settings: crate::AccessSettings,
-    pub(crate) sign_in_providers: OrdMap<String, crate::SignInProvider>,
-    pub(crate) sign_in_rules: OrdMap<String, crate::SignInRule>,
-    pub(crate) enforcements: OrdMap<FleetName, crate::PolicyEnforcement>,
-    pub(crate) objectives: OrdMap<(FleetName, String), Arc<crate::Objective>>,
-    pub(crate) incident_details: OrdMap<u64, Arc<crate::IncidentDetails>>,
-    pub(crate) label_silences: OrdMap<u64, crate::LabelSilence>,
-    pub(crate) routings: OrdMap<String, crate::DestinationRouting>,
-    pub(crate) teams: OrdMap<(FleetName, String), Arc<crate::Team>>,
-    pub(crate) changes: Table<Change>,
-    pub(crate) owners: Table<OwnerRecord>,
-    pub(crate) change_counters: Table<ChangeCounters>,
-    pub(crate) promotion_rules: Table<crate::PromotionRule>,
-    pub(crate) fleet_variables: Table<crate::FleetVariables>,
-    pub(crate) sources: Table<crate::SourceRecord>,
-    pub(crate) input_usage: OrdMap<(FleetName, crate::CountedEndpoint), Arc<crate::InputUsage>>,
-    /// The fleets in which a lost protection or input needs a declaration.
-    pub(crate) required_declarations: OrdMap<FleetName, ()>,
-    pub(crate) node_conditions: OrdMap<NodeId, crate::NodeConditions>,
-    pub(crate) rule_combination: crate::RuleCombination,
-    pub(crate) restore_review: crate::RestoreReview,
-    pub(crate) ca_successions: imbl::Vector<crate::CaSuccession>,
-    pub(crate) team_acknowledgements: OrdMap<u64, ()>,
-    pub(crate) key_usage: crate::key_usage::UsageStore,
-    pub(crate) endpoints: Table<crate::EndpointRecord>,
-    pub(crate) catalog_progress: Table<crate::CatalogProgress>,
-    legacy: legacy::LegacyRecords,
-}
 
 /// Cluster-wide metadata of the replicated state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

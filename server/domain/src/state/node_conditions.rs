@@ -1,7 +1,7 @@
 //! Stores the conditions of active nodes.
 
 use super::{ApplyTransaction, ClusterState};
-use crate::{CommandOutput, NodeConditions, NodeId, NodeState, RecordKey};
+use crate::{CommandOutput, NodeConditions, NodeId, NodeState};
 
 impl ClusterState {
     /// `None` for a node that is sound, or not active.
@@ -32,15 +32,12 @@ impl ApplyTransaction<'_> {
             self.state
                 .node_conditions
                 .insert(*node_id, conditions.clone());
-            self.mark_changed_unique(RecordKey::NodeConditions(*node_id));
         }
         CommandOutput::Done
     }
 
     /// Must be called when a node ceases to be active. Its state then says more than its conditions did.
     pub(super) fn clear_node_conditions(&mut self, node_id: NodeId) {
-        if self.state.node_conditions.remove(&node_id).is_some() {
-            self.mark_changed_unique(RecordKey::NodeConditions(node_id));
-        }
+        self.state.node_conditions.remove(&node_id);
     }
 }

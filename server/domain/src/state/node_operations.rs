@@ -1,11 +1,9 @@
 //! Applies the commands for draining, gateway restarts and file drift on individual nodes.
 
-use imbl::OrdMap;
-
 use super::ApplyTransaction;
 use crate::{
     ActiveDrain, ClusterState, CommandError, CommandOutput, DrainOrder, EventKind, FileDrift,
-    FleetName, NodeId, NodeRecord, NodeState, RecordKey,
+    FleetName, NodeId, NodeRecord, NodeState,
 };
 
 /// Maximum number of drain orders retained for nodes whose records have been deleted.
@@ -62,7 +60,6 @@ impl ApplyTransaction<'_> {
             }),
         };
         self.state.drains.insert(node_id, order);
-        self.mark_changed(RecordKey::Drain(node_id));
         let name = &node.name;
         let (kind, text) = if draining {
             (
@@ -118,7 +115,6 @@ impl ApplyTransaction<'_> {
             if self.state.drifts.remove(&node_id).is_none() {
                 return Ok(CommandOutput::Unchanged);
             }
-            self.mark_changed(RecordKey::Drift(node_id));
             let text = self.state.text_for_level(
                 format!("the gateway file of {name} is restored"),
                 format!("the gateway file of {name} is again what the node wrote"),
@@ -136,7 +132,6 @@ impl ApplyTransaction<'_> {
             ..drift.clone()
         };
         self.state.drifts.insert(node_id, drift);
-        self.mark_changed(RecordKey::Drift(node_id));
         self.emit(EventKind::DriftFound, text).node(&node);
         Ok(CommandOutput::Done)
     }
@@ -144,54 +139,32 @@ impl ApplyTransaction<'_> {
     /// Clears the drift, address change and drain of a permanently removed node. The drain is replaced by an explicit undrain
     /// order, because a node that returns may still consider itself drained.
     pub(super) fn clear_node_operations(&mut self, node_id: NodeId) {
-        if self.state.drifts.remove(&node_id).is_some() {
-            self.mark_changed(RecordKey::Drift(node_id));
-        }
-        if self.state.address_changes.remove(&node_id).is_some() {
-            self.mark_changed(RecordKey::NodeMove(node_id));
-        }
+        self.state.drifts.remove(&node_id);
+        self.state.address_changes.remove(&node_id);
         if self.state.draining(node_id).is_some() {
             let order = DrainOrder {
                 index: self.index,
                 draining: None,
             };
             self.state.drains.insert(node_id, order);
-            self.mark_changed(RecordKey::Drain(node_id));
         }
     }
 
     /// Deletes the per-node data of nodes whose records are gone. The newest drain orders are retained, because a drained node
     /// may return and still consider itself drained.
     pub(super) fn prune_orphaned_node_data(&mut self) {
-        for id in self.orphaned_ids(&self.state.drifts) {
-            self.state.drifts.remove(&id);
-            self.mark_changed_unique(RecordKey::Drift(id));
-        }
-        for id in self.orphaned_ids(&self.state.address_changes) {
-            self.state.address_changes.remove(&id);
-            self.mark_changed_unique(RecordKey::NodeMove(id));
-        }
-        for id in self.orphaned_ids(&self.state.labels) {
-            self.state.labels.remove(&id);
-            self.mark_changed_unique(RecordKey::Labels(id));
-        }
-        for id in self.orphaned_ids(&self.state.node_profiles) {
-            self.state.node_profiles.remove(&id);
-            self.mark_changed_unique(RecordKey::NodeProfile(id));
-        }
-        let mut drained = self.orphaned_ids(&self.state.drains);
+        let nodes = &self.state.nodes;
+        let is_gone = |id: &NodeId| !nodes.contains_key(id);
+        self.state.drifts.remove_where(|id, _| is_gone(id));
+        self.state.address_changes.remove_where(|id, _| is_gone(id));
+        self.state.labels.remove_where(|id, _| is_gone(id));
+        self.state.node_profiles.remove_where(|id, _| is_gone(id));
+        let mut drained = Vec::from_iter(self.state.drains.keys().copied().filter(is_gone));
         let surplus = drained.len().saturating_sub(MAX_ORPHANED_DRAINS);
         drained.sort_by_key(|id| self.state.drain_order(*id).map(|order| order.index));
         for id in drained.into_iter().take(surplus) {
             self.state.drains.remove(&id);
-            self.mark_changed_unique(RecordKey::Drain(id));
         }
-    }
-
-    fn orphaned_ids<T>(&self, records: &OrdMap<NodeId, T>) -> Vec<NodeId> {
-        let nodes = &self.state.nodes;
-        let ids = records.keys().filter(|id| !nodes.contains_key(id));
-        ids.copied().collect()
     }
 
     fn require_node(&self, node_id: NodeId) -> Result<NodeRecord, CommandError> {

@@ -3,7 +3,6 @@
 use super::{ApplyTransaction, ClusterState};
 use crate::{
     CommandError, CommandOutput, NodeCapability, NodeId, NodeProfile, NodeRecord, NodeRegistration,
-    RecordKey,
 };
 
 impl ClusterState {
@@ -58,7 +57,6 @@ impl ApplyTransaction<'_> {
             return Ok(CommandOutput::Unchanged);
         }
         self.state.node_profiles.insert(node_id, profile.clone());
-        self.mark_changed(RecordKey::NodeProfile(node_id));
         Ok(CommandOutput::Done)
     }
 }

@@ -3,9 +3,11 @@
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 
 use super::seat_count::SeatCount;
+use crate::table::{Store, Table, ValueError, decode};
 use crate::{FleetName, Millis, NodeId, NodeRecord, SeatStatus};
 
 /// The registered nodes, with a fleet index and a seat count, so that neither a query for one fleet nor a check for a free seat
@@ -13,7 +15,7 @@ use crate::{FleetName, Millis, NodeId, NodeRecord, SeatStatus};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodeTable {
     /// With the records inline, each lookup would miss the cache, and each change would copy the record's neighbours.
-    by_id: OrdMap<NodeId, Arc<NodeRecord>>,
+    by_id: Table<NodeId, Arc<NodeRecord>>,
     by_fleet: OrdMap<FleetName, OrdSet<NodeId>>,
     seats: SeatCount,
 }
@@ -62,10 +64,6 @@ impl NodeTable {
         self.by_id.contains_key(id)
     }
 
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &NodeId> {
-        self.by_id.keys()
-    }
-
     pub(crate) fn values(&self) -> impl Iterator<Item = &NodeRecord> {
         self.by_id.values().map(Arc::as_ref)
     }
@@ -85,14 +83,21 @@ impl NodeTable {
     }
 
     pub(crate) fn insert(&mut self, node: NodeRecord) {
-        let (id, fleet, seat) = (node.id, node.fleet.clone(), node.seat);
-        let before = self.by_id.insert(id, Arc::new(node));
+        let node = Arc::new(node);
+        let before = self.by_id.insert(node.id, node.clone());
+        self.index(before, &node);
+    }
+
+    fn index(&mut self, before: Option<Arc<NodeRecord>>, node: &NodeRecord) {
         let seat_before = before.as_ref().map(|before| before.seat);
-        self.seats.replace(seat_before, Some(seat));
-        if let Some(previous) = before.filter(|before| before.fleet != fleet) {
+        self.seats.replace(seat_before, Some(node.seat));
+        if let Some(previous) = before.filter(|before| before.fleet != node.fleet) {
             self.remove_from_fleet_index(&previous);
         }
-        self.by_fleet.entry(fleet).or_default().insert(id);
+        self.by_fleet
+            .entry(node.fleet.clone())
+            .or_default()
+            .insert(node.id);
     }
 
     pub(crate) fn remove(&mut self, id: &NodeId) {
@@ -112,6 +117,12 @@ impl NodeTable {
         })
     }
 
+    /// Changes neither the node's seat nor its fleet, and wakes no watcher.
+    pub(crate) fn update_quietly(&mut self, id: &NodeId, change: impl FnOnce(&mut NodeRecord)) {
+        self.by_id
+            .quietly(|nodes| nodes.get_mut(id).map(Arc::make_mut).map(change));
+    }
+
     /// The number of seats that are taken at `now`.
     pub(crate) fn seats_taken(&self, now: Millis) -> u32 {
         self.seats.taken(now)
@@ -124,6 +135,29 @@ impl NodeTable {
                 self.by_fleet.remove(&node.fleet);
             }
         }
+    }
+}
+
+impl Store for NodeTable {
+    type Key = NodeId;
+
+    fn stored_keys(&self) -> impl Iterator<Item = NodeId> + Send {
+        self.by_id.stored_keys()
+    }
+
+    fn encode_value(&self, id: &NodeId, level: u32) -> Option<Vec<u8>> {
+        self.by_id.encode_value(id, level)
+    }
+
+    fn load_value(&mut self, id: NodeId, value: &Bytes) -> Result<(), ValueError> {
+        let node: Arc<NodeRecord> = decode(value)?;
+        let before = self.by_id.load(id, node.clone());
+        self.index(before, &node);
+        Ok(())
+    }
+
+    fn take_changes(&mut self, note: impl FnMut(NodeId)) -> bool {
+        self.by_id.take_changes(note)
     }
 }
 

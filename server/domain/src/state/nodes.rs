@@ -5,7 +5,7 @@ use imbl::Vector;
 use super::{ApplyTransaction, node_table::NodeRecordGuard};
 use crate::{
     CommandError, CommandOutput, Digest, EventKind, FleetName, GossipBlockage, JoinRole, Millis,
-    NodeId, NodeRecord, NodeRegistration, NodeState, RecordKey, SeatStatus, TokenId,
+    NodeId, NodeRecord, NodeRegistration, NodeState, SeatStatus, TokenId,
 };
 
 impl ApplyTransaction<'_> {
@@ -54,7 +54,6 @@ impl ApplyTransaction<'_> {
         }
         token.uses += 1;
         let fleet = token.fleet.clone();
-        self.mark_changed(RecordKey::JoinToken(token_id));
         Ok(fleet)
     }
 
@@ -81,7 +80,6 @@ impl ApplyTransaction<'_> {
             self.record_address_change(before, &node);
         }
         self.state.nodes.insert(node);
-        self.mark_changed(RecordKey::Node(registration.node_id));
         self.remove_former_node(registration.node_id);
         Ok(CommandOutput::Registered {
             fresh,
@@ -204,7 +202,6 @@ impl ApplyTransaction<'_> {
         if self.state.gossip_blockages.contains_key(&node_id) == blocked {
             return Ok(CommandOutput::Unchanged);
         }
-        self.mark_changed(RecordKey::NodeNote(node_id));
         let name = &node.name;
         if blocked {
             let blockage = GossipBlockage {
@@ -227,10 +224,6 @@ impl ApplyTransaction<'_> {
     }
 
     pub(super) fn node_mut(&mut self, id: NodeId) -> Result<NodeRecordGuard<'_>, CommandError> {
-        if !self.state.nodes.contains_key(&id) {
-            return Err(CommandError::NoSuchNode(id));
-        }
-        self.mark_changed(RecordKey::Node(id));
         self.state
             .nodes
             .get_mut(&id)

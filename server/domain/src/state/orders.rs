@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{ApplyTransaction, ClusterState};
 use crate::rollout::FleetVersionAssignments;
 use crate::{
-    ApplyRule, BatchMember, FleetName, GatewayKind, NodeAssignment, NodeId, NodeRecord, RecordKey,
-    Rollout, RolloutChange, VersionStatus,
+    ApplyRule, BatchMember, FleetName, GatewayKind, NodeAssignment, NodeId, NodeRecord, Rollout,
+    RolloutChange, VersionStatus,
 };
 
 impl ClusterState {
@@ -56,13 +56,11 @@ impl ApplyTransaction<'_> {
         let base = self.state.base_order(fleet);
         self.state.meta.generation += 1;
         let generation = self.state.meta.generation;
-        let orders = self.state.orders.entry(fleet.clone());
-        let nodes = Default::default();
-        change(
-            orders.or_insert(FleetVersionAssignments { base, nodes }),
-            generation,
-        );
-        self.mark_changed(RecordKey::Orders(fleet.clone()));
+        let orders = self.state.orders.get_or_insert_with(fleet.clone(), || {
+            let nodes = Default::default();
+            FleetVersionAssignments { base, nodes }
+        });
+        change(orders, generation);
         generation
     }
 
@@ -166,7 +164,6 @@ impl ApplyTransaction<'_> {
         };
         if let Some(gateway) = gateway {
             self.state.fleet_gateways.insert(fleet.clone(), gateway);
-            self.mark_changed(RecordKey::FleetGateway(fleet.clone()));
         }
         if rollout.change == RolloutChange::Version {
             let status = if is_rollback {

@@ -86,11 +86,13 @@ impl ApplyTransaction<'_> {
             Some(rule) => {
                 self.state.ensure_fleet(&rule.from)?;
                 self.ensure_no_cycle(fleet, &rule.from)?;
-                self.state.promotion_rules.insert(fleet, (), rule.clone());
+                self.state
+                    .promotion_rules
+                    .insert(fleet.clone(), rule.clone());
                 format!("{by} let fleet {fleet} take {rule}")
             }
             None => {
-                self.state.promotion_rules.remove_fleet(fleet);
+                self.state.promotion_rules.remove(fleet);
                 format!("{by} removed the promotion rule of fleet {fleet}")
             }
         };
@@ -123,11 +125,11 @@ impl ApplyTransaction<'_> {
             return CommandOutput::Unchanged;
         }
         if variables.0.is_empty() {
-            self.state.fleet_variables.remove_fleet(fleet);
+            self.state.fleet_variables.remove(fleet);
         } else {
             self.state
                 .fleet_variables
-                .insert(fleet, (), variables.clone());
+                .insert(fleet.clone(), variables.clone().into());
         }
         let text = format!(
             "{by} changed variables of fleet {fleet}: {}",
@@ -139,8 +141,8 @@ impl ApplyTransaction<'_> {
 
     /// Another fleet's rule stays, and admits nothing new: removing a fleet must not open it.
     pub(super) fn remove_promotion_state(&mut self, fleet: &FleetName) {
-        self.state.promotion_rules.remove_fleet(fleet);
-        self.state.fleet_variables.remove_fleet(fleet);
+        self.state.promotion_rules.remove(fleet);
+        self.state.fleet_variables.remove(fleet);
         self.drop_orphaned_sources();
     }
 }

@@ -135,7 +135,6 @@ impl ApplyTransaction<'_> {
             });
         }
         for number in &prunable.records {
-            self.detach_side_records(fleet, *number);
             self.state.versions.remove(fleet, number);
         }
         let (Some(first), Some(last)) = (prunable.documents.first(), prunable.documents.last())

@@ -30,7 +30,7 @@ impl ClusterState {
             .removed_managers
             .len()
             .saturating_sub(MAX_REMOVED_MANAGERS);
-        self.removed_managers = self.removed_managers.skip(surplus);
+        *self.removed_managers = self.removed_managers.skip(surplus);
         Some(RecordKey::RemovedManagers)
     }
 

@@ -3,7 +3,7 @@
 use super::{ApplyTransaction, ClusterState};
 use crate::{
     ApplyRule, CommandOutput, FormerGroup, HOUR_MS, JoinTokenRecord, NewEpochReason, NodeRecord,
-    RecordKey, RestoreReview, RevertedNode, TokenId, TokenRecord,
+    RestoreReview, RevertedNode, TokenId, TokenRecord,
 };
 
 /// An upgrade asks for no review of a restore that is older than this.
@@ -111,18 +111,16 @@ impl ApplyTransaction<'_> {
             .restore_review
             .reverted_nodes
             .insert(node.id, reverted);
-        self.mark_changed(RecordKey::RestoreReview);
     }
 
     pub(super) fn apply_confirm_restore(&mut self) -> CommandOutput {
         if self.state.unreviewed_restore().is_none() {
             return CommandOutput::Unchanged;
         }
-        self.state.restore_review = RestoreReview {
+        *self.state.restore_review = RestoreReview {
             reviewed_epoch: self.state.meta.epoch,
             ..RestoreReview::default()
         };
-        self.mark_changed(RecordKey::RestoreReview);
         CommandOutput::Done
     }
 

@@ -2,7 +2,7 @@
 //! as it has a certificate.
 
 use super::{ApplyTransaction, ClusterState};
-use crate::{CommandError, CommandOutput, NodeId, RecordKey};
+use crate::{CommandError, CommandOutput, NodeId};
 
 impl ClusterState {
     pub fn is_revoked(&self, node: NodeId) -> bool {
@@ -22,7 +22,6 @@ impl ApplyTransaction<'_> {
             return Ok(CommandOutput::Unchanged);
         }
         self.state.revoked_nodes.insert(node_id, self.now);
-        self.mark_changed(RecordKey::RevokedNode(node_id));
         Ok(CommandOutput::Done)
     }
 }

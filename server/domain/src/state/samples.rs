@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, btree_map::Entry};
 use super::ApplyTransaction;
 use crate::{
     CommandError, CommandOutput, CompactSample, FleetName, Millis, NodeId, NodeRecord,
-    PackedWindow, RecordKey, SampleStreamId, SampleSummary, StatisticsSample,
+    PackedWindow, SampleStreamId, SampleSummary, StatisticsSample,
 };
 
 /// The number of sample summaries retained per node for the sparkline, which covers five minutes.
@@ -117,12 +117,11 @@ impl ApplyTransaction<'_> {
 
     fn store_progress(&mut self, progress: &StreamProgress) -> CommandOutput {
         if progress.through_seq > progress.known_seq {
-            if let Some(mut node) = self.state.nodes.get_mut(&progress.node_id) {
-                node.reported_until_ms = progress.reported_until_ms;
-                update_stream_seq(&mut node, progress.stream, progress.through_seq);
-            }
             // Do not wake the watchers of the nodes topic for every batch of samples.
-            self.mark_changed_quietly(RecordKey::Node(progress.node_id));
+            self.state.nodes.update_quietly(&progress.node_id, |node| {
+                node.reported_until_ms = progress.reported_until_ms;
+                update_stream_seq(node, progress.stream, progress.through_seq);
+            });
         }
         CommandOutput::StatisticsRecorded {
             stream: progress.stream,
@@ -131,19 +130,17 @@ impl ApplyTransaction<'_> {
     }
 
     fn push_recent_sample(&mut self, node_id: NodeId, sample: SampleSummary) {
-        let recent = self.state.recent_samples.entry(node_id).or_default();
+        let samples = &mut self.state.recent_samples;
         // Samples resent from an earlier run of the node must not evict the newest ones.
-        if recent
-            .back()
-            .is_some_and(|last| last.end_ms > sample.start_ms)
-        {
+        let last = samples.get(&node_id).and_then(|recent| recent.back());
+        if last.is_some_and(|last| last.end_ms > sample.start_ms) {
             return;
         }
+        let recent = samples.get_or_insert_with(node_id, Default::default);
         recent.push_back(sample);
         while recent.len() > MAX_RECENT_SAMPLES {
             recent.pop_front();
         }
-        self.mark_changed(RecordKey::Recent(node_id));
     }
 }
 

@@ -2,8 +2,7 @@
 
 use super::{ApplyTransaction, ClusterState};
 use crate::{
-    CaSuccession, CommandError, CommandOutput, EventKind, NodeCertificateInfo, NodeId, RecordKey,
-    SecretId,
+    CaSuccession, CommandError, CommandOutput, EventKind, NodeCertificateInfo, NodeId, SecretId,
 };
 
 impl ClusterState {
@@ -39,7 +38,6 @@ impl ApplyTransaction<'_> {
         if self.state.ca_successions.len() > CaSuccession::MAX_RECORDS {
             self.state.ca_successions.pop_front();
         }
-        self.mark_changed(RecordKey::CaSuccessions);
         CommandOutput::Done
     }
 
@@ -53,8 +51,7 @@ impl ApplyTransaction<'_> {
         if before == Some(id) {
             return Ok(CommandOutput::Unchanged);
         }
-        self.state.secret = self.state.secret.rotated_to(id, self.now, by);
-        self.mark_changed(RecordKey::Secret);
+        *self.state.secret = self.state.secret.rotated_to(id, self.now, by);
         // Recording the secret for the first time is not a rotation, and emits no event.
         if let Some(before) = before {
             let text = format!("{by} rotated the group secret from {before} to {id}");
@@ -71,11 +68,9 @@ impl ApplyTransaction<'_> {
         if !self.state.nodes.contains_key(&node_id) {
             return Err(CommandError::NoSuchNode(node_id));
         }
-        let before = self.state.certificates.insert(node_id, certificate);
-        if before == Some(certificate) {
+        if !self.state.certificates.set(node_id, Some(certificate)) {
             return Ok(CommandOutput::Unchanged);
         }
-        self.mark_changed(RecordKey::Certificate(node_id));
         Ok(CommandOutput::Done)
     }
 }

@@ -8,7 +8,7 @@ use crate::series::{
     PackedWindow, SeriesLimit, SeriesMeta, StoredWindowRef, TieredWindowKey, WindowHeader,
     WindowTier, align_down, effective_start_ms, lower_bound,
 };
-use crate::{ApplyRule, CommandError, CommandOutput, FleetName, Millis, NodeId, RecordKey};
+use crate::{ApplyRule, CommandError, CommandOutput, FleetName, Millis, NodeId};
 
 /// Maximum number of windows that one tick drops.
 pub(super) const MAX_DROPPED_PER_TICK: usize = 5_000;
@@ -42,7 +42,6 @@ impl ApplyTransaction<'_> {
         if self.state.series_meta.folded_until_ms == 0 {
             let until = align_down(self.now.saturating_sub(FOLD_AFTER_MS), MINUTE_MS);
             self.state.series_meta.folded_until_ms = until.max(1);
-            self.mark_changed(RecordKey::SeriesMeta);
         }
         let total = sample.total_only();
         let of_node = |tier, start_ms| TieredWindowKey::for_node(tier, start_ms, fleet, node_id);
@@ -102,26 +101,20 @@ impl ApplyTransaction<'_> {
     }
 
     pub(super) fn put_series(&mut self, key: TieredWindowKey, window: PackedWindow) {
-        self.state.series.insert(key.clone(), window);
-        // A fold puts a window for each node, which is too many for a linear search.
-        if self.put_windows.insert(key.clone()) {
-            self.mark_changed_unique(RecordKey::Series(key));
-        }
+        self.state.series.insert(key, window);
     }
 
     pub(super) fn drop_series(&mut self, key: TieredWindowKey) {
-        if self.state.series.remove(&key) {
-            // Each key is dropped once, so skip the duplicate check, which is slow for thousands of keys.
-            self.mark_changed_unique(RecordKey::Series(key));
-        }
+        self.state.series.remove(&key);
     }
 
     /// Marks a minute that received late samples, so that the exporter sends it again.
     fn mark_for_reexport(&mut self, minute: Millis) {
-        let (index, meta) = (self.index, &mut self.state.series_meta);
-        if meta.exported_until_ms == 0 {
+        if self.state.series_meta.exported_until_ms == 0 {
             return;
         }
+        let index = self.index;
+        let meta = &mut *self.state.series_meta;
         match meta
             .late
             .binary_search_by_key(&minute, |(minute, _)| *minute)
@@ -132,7 +125,6 @@ impl ApplyTransaction<'_> {
         if meta.late.len() > MAX_LATE_MINUTES {
             meta.late.remove(0);
         }
-        self.mark_changed(RecordKey::SeriesMeta);
     }
 
     pub(super) fn tick_series(&mut self) {
@@ -151,10 +143,6 @@ impl ApplyTransaction<'_> {
             && let Some(key) = self.state.next_window_to_close()
         {
             closed_bytes += self.state.series.close(&key);
-            self.mark_changed_unique(RecordKey::Series(key));
-        }
-        if closed_bytes > 0 {
-            self.mark_changed(RecordKey::ClosedWindows);
         }
     }
 
@@ -189,7 +177,6 @@ impl ApplyTransaction<'_> {
             let is_exported = late.contains(minute) || (before..until_ms).contains(minute);
             *index > exported_index || !is_exported
         });
-        self.mark_changed_quietly(RecordKey::SeriesMeta);
         Ok(CommandOutput::Done)
     }
 
@@ -202,11 +189,13 @@ impl ApplyTransaction<'_> {
         if !self.state.nodes.contains_key(&node_id) {
             return Err(CommandError::NoSuchNode(node_id));
         }
-        let before = self.state.metrics_addresses.insert(node_id, address.into());
-        if before.as_deref() == Some(address) {
+        if !self
+            .state
+            .metrics_addresses
+            .set(node_id, Some(address.into()))
+        {
             return Ok(CommandOutput::Unchanged);
         }
-        self.mark_changed(RecordKey::MetricsAddress(node_id));
         Ok(CommandOutput::Done)
     }
 }

@@ -4,8 +4,8 @@ use super::summary::AuditSummary;
 use super::{ApplyTransaction, ClusterState};
 use crate::table::Format;
 use crate::{
-    AccessSettings, ApplyRule, CommandError, CommandOutput, GrantSet, IdentityCommand, RecordKey,
-    ResourceKey, RuleCombination, SignInProvider, SignInRule, TokenOrigin,
+    AccessSettings, ApplyRule, CommandError, CommandOutput, GrantSet, IdentityCommand, ResourceKey,
+    RuleCombination, SignInProvider, SignInRule, TokenOrigin,
 };
 
 const MAX_PROVIDERS: usize = 50;
@@ -13,7 +13,7 @@ const MAX_RULES: usize = 2_000;
 
 impl ClusterState {
     pub fn access_settings(&self) -> AccessSettings {
-        self.access_settings
+        *self.access_settings
     }
 
     pub fn sign_in_providers(&self) -> impl Iterator<Item = (&String, &SignInProvider)> {
@@ -33,12 +33,12 @@ impl ClusterState {
     }
 
     pub fn rule_combination(&self) -> RuleCombination {
-        self.rule_combination
+        *self.rule_combination
     }
 
     /// Whether somebody whom several rules admit gets the rights of all.
     pub fn combines_rules(&self) -> bool {
-        match self.rule_combination {
+        match *self.rule_combination {
             RuleCombination::Initial => self.has_rule(ApplyRule::Grants),
             RuleCombination::Upgraded => false,
             RuleCombination::Chosen { is_combined } => is_combined,
@@ -55,7 +55,7 @@ impl ClusterState {
         match command {
             IdentityCommand::CreateToken(token) => AuditSummary::of_new_token(token),
             IdentityCommand::SetAccessSettings(settings) => AuditSummary {
-                before: Some(describe_settings(self.access_settings)),
+                before: Some(describe_settings(*self.access_settings)),
                 after: Some(describe_settings(*settings)),
                 ..AuditSummary::new("set-access-settings", "tokens")
             },
@@ -230,14 +230,13 @@ impl ApplyTransaction<'_> {
     /// Leaves the rules of an upgraded group as they were meant.
     pub(super) fn keep_highest_rule(&mut self) {
         if !self.state.sign_in_rules.is_empty() {
-            self.state.rule_combination = RuleCombination::Upgraded;
-            self.mark_changed(RecordKey::RuleCombination);
+            *self.state.rule_combination = RuleCombination::Upgraded;
         }
     }
 
     fn combine_rules(&mut self, is_combined: bool) -> CommandOutput {
         let chosen = RuleCombination::Chosen { is_combined };
-        if self.state.rule_combination == chosen {
+        if *self.state.rule_combination == chosen {
             return CommandOutput::Unchanged;
         }
         if self.state.combines_rules() && !is_combined {
@@ -245,17 +244,15 @@ impl ApplyTransaction<'_> {
                 |_, origin| matches!(origin, TokenOrigin::SignIn { rules } if rules.len() > 1),
             );
         }
-        self.state.rule_combination = chosen;
-        self.mark_changed(RecordKey::RuleCombination);
+        *self.state.rule_combination = chosen;
         CommandOutput::Done
     }
 
     fn set_access_settings(&mut self, settings: AccessSettings) -> CommandOutput {
-        if self.state.access_settings == settings {
+        if *self.state.access_settings == settings {
             return CommandOutput::Unchanged;
         }
-        self.state.access_settings = settings;
-        self.mark_changed(RecordKey::AccessSettings);
+        *self.state.access_settings = settings;
         CommandOutput::Done
     }
 
@@ -274,7 +271,6 @@ impl ApplyTransaction<'_> {
         self.state
             .sign_in_providers
             .insert(name.into(), provider.clone());
-        self.mark_changed(RecordKey::SignInProvider(name.into()));
         self.end_tokens_of_rules(&self.state.rules_of_provider(name));
         Ok(CommandOutput::Done)
     }
@@ -288,7 +284,6 @@ impl ApplyTransaction<'_> {
             let provider = ResourceKey::SignInProvider(name.into());
             return Err(CommandError::NoSuchResource(provider));
         }
-        self.mark_changed(RecordKey::SignInProvider(name.into()));
         Ok(CommandOutput::Done)
     }
 
@@ -308,7 +303,6 @@ impl ApplyTransaction<'_> {
             self.state.ensure_fleet(fleet)?;
         }
         self.state.sign_in_rules.insert(name.into(), rule.clone());
-        self.mark_changed(RecordKey::SignInRule(name.into()));
         self.end_tokens_of_rules(&[name.into()]);
         Ok(CommandOutput::Done)
     }
@@ -318,7 +312,6 @@ impl ApplyTransaction<'_> {
             let rule = ResourceKey::SignInRule(name.into());
             return Err(CommandError::NoSuchResource(rule));
         }
-        self.mark_changed(RecordKey::SignInRule(name.into()));
         self.end_tokens_of_rules(&[name.into()]);
         Ok(CommandOutput::Done)
     }

@@ -7,7 +7,7 @@ use super::{ApplyTransaction, ClusterState};
 use crate::change::ChangeCounters;
 use crate::{
     ApplyRule, CommandError, CommandOutput, Digest, EventKind, FleetName, MAX_TEAMS_PER_FLEET,
-    Objective, Owner, RecordKey, ResourceKey, Team, TeamCommand,
+    Objective, Owner, ResourceKey, Team, TeamCommand,
 };
 
 impl ClusterState {
@@ -84,10 +84,7 @@ impl ClusterState {
     }
 
     pub(super) fn counters(&self, fleet: &FleetName) -> ChangeCounters {
-        let stored = self.change_counters.get(fleet, &());
-        stored
-            .map(|counters| ChangeCounters::clone(counters))
-            .unwrap_or_default()
+        self.change_counters.get(fleet).cloned().unwrap_or_default()
     }
 
     /// The teams that would lose a change if the fleet returned to this version.
@@ -222,7 +219,6 @@ impl ApplyTransaction<'_> {
         self.move_prefixes(fleet, name, team)?;
         let key = (fleet.clone(), name.to_owned());
         self.state.teams.insert(key, Arc::new(team.clone()));
-        self.mark_changed(RecordKey::Team(fleet.clone(), name.into()));
         let text = format!("{by} set the grant of team {name}");
         self.emit(EventKind::TeamChanged, text).team(fleet, name);
         Ok(CommandOutput::Done)
@@ -268,7 +264,7 @@ impl ApplyTransaction<'_> {
         if self.state.has_rule(ApplyRule::Changes) && !released.is_empty() {
             let mut counters = self.state.counters(fleet);
             counters.released_at = self.state.fleet(fleet).map_or(0, |record| record.newest);
-            self.state.change_counters.insert(fleet, (), counters);
+            self.state.change_counters.insert(fleet.clone(), counters);
         }
         Ok(())
     }
@@ -302,7 +298,6 @@ impl ApplyTransaction<'_> {
         self.state.owners.remove(fleet, &owner);
         self.state.teams.remove(&(fleet.clone(), name.to_owned()));
         self.drop_orphaned_sources();
-        self.mark_changed(RecordKey::Team(fleet.clone(), name.into()));
         self.end_team_grants(fleet, name);
         let text = format!("{by} removed team {name}");
         self.emit(EventKind::TeamChanged, text).team(fleet, name);
@@ -314,10 +309,9 @@ impl ApplyTransaction<'_> {
         for name in Vec::from_iter(self.state.teams(fleet).map(|(name, _)| name.clone())) {
             self.state.teams.remove(&(fleet.clone(), name.clone()));
             self.end_team_grants(fleet, &name);
-            self.mark_changed_unique(RecordKey::Team(fleet.clone(), name));
         }
         self.state.changes.remove_fleet(fleet);
         self.state.owners.remove_fleet(fleet);
-        self.state.change_counters.remove_fleet(fleet);
+        self.state.change_counters.remove(fleet);
     }
 }

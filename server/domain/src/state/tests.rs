@@ -20,14 +20,17 @@ mod time;
 mod watching;
 mod wording;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use proptest::prelude::*;
 use uuid::Uuid;
 
 use super::*;
 use crate::{
-    BackendSample, Digest, EndpointSample, LatencySketch, LicenseClaims, NodeRegistration,
-    NodeState, SampleStreamId, StatisticsSample, VersionPublication,
+    BackendSample, Digest, DrainOrder, EndpointSample, IdempotencyRecord, JoinTokenRecord,
+    LatencySketch, LicenseClaims, LicenseRecord, NodeId, NodeRegistration, NodeState,
+    SampleStreamId, StatisticsSample, TokenRecord, TokenScope, VersionPublication,
 };
 
 const START: u64 = 1_800_000_000_000;

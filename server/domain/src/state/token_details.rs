@@ -5,8 +5,8 @@ use std::sync::LazyLock;
 
 use super::{ApplyTransaction, ClusterState};
 use crate::{
-    ApplyRule, CommandError, CommandOutput, GrantSet, Identity, Millis, NewToken, RecordKey,
-    SingleRole, TokenDetails, TokenId, TokenRecord, TokenScope,
+    ApplyRule, CommandError, CommandOutput, GrantSet, Identity, Millis, NewToken, SingleRole,
+    TokenDetails, TokenId, TokenRecord, TokenScope,
 };
 
 static NO_DETAILS: LazyLock<TokenDetails> = LazyLock::new(TokenDetails::default);
@@ -103,15 +103,15 @@ impl ApplyTransaction<'_> {
             }
             let mut details = self.state.token_details(id).clone();
             details.last_used_ms = details.last_used_ms.max(Some(used_ms.min(self.now)));
-            self.state.token_details.insert(id, details);
             // Use alone does not end a blocking read of the tokens.
-            self.mark_changed_quietly(RecordKey::TokenDetails(id));
+            self.state
+                .token_details
+                .quietly(|all| all.insert(id, details));
         }
         CommandOutput::Done
     }
 
     pub(super) fn store_token_details(&mut self, id: TokenId, details: TokenDetails) {
         self.state.token_details.insert(id, details);
-        self.mark_changed(RecordKey::TokenDetails(id));
     }
 }

@@ -3,7 +3,7 @@
 use super::ApplyTransaction;
 use crate::{
     ApplyRule, CommandError, CommandOutput, EventKind, FleetName, JoinRole, JoinTokenRecord,
-    RecordKey, TokenId, TokenOrigin, TokenRecord, TokenRole, TokenScope,
+    TokenId, TokenOrigin, TokenRecord, TokenRole, TokenScope,
 };
 
 /// Maximum number of static API tokens and, separately, of join tokens.
@@ -19,7 +19,6 @@ impl ApplyTransaction<'_> {
             self.remove_token(evictable.ok_or_else(|| too_many("tokens"))?);
         }
         self.state.tokens.insert(record.id, record.clone());
-        self.mark_changed(RecordKey::Token(record.id));
         self.record_token_creation(record.id);
         let text = format!("{} created the token {}", record.created_by, record.name);
         self.emit(EventKind::TokenCreated, text);
@@ -40,7 +39,6 @@ impl ApplyTransaction<'_> {
         }
         let created = self.apply_create_token(record)?;
         self.state.token_scopes.insert(record.id, scope.clone());
-        self.mark_changed(RecordKey::TokenScope(record.id));
         Ok(created)
     }
 
@@ -108,7 +106,6 @@ impl ApplyTransaction<'_> {
             self.remove_join_token(evictable);
         }
         self.state.join_tokens.insert(record.id, record.clone());
-        self.mark_changed(RecordKey::JoinToken(record.id));
         let text = match record.role {
             JoinRole::Node => format!(
                 "{} created a join token for fleet {}",

@@ -25,8 +25,6 @@ pub(super) struct ApplyTransaction<'a> {
     pub(super) entry_time_ms: Millis,
     events: Vec<ClusterEvent>,
     changed: Vec<RecordKey>,
-    /// The statistics windows that this entry has written.
-    pub(super) put_windows: std::collections::BTreeSet<crate::TieredWindowKey>,
     touched_topics: TopicSet,
     /// The caller-supplied part of the command's idempotency key, for the audit record.
     pub(super) idempotency_key: Option<String>,
@@ -49,8 +47,7 @@ impl<'a> ApplyTransaction<'a> {
             index,
             entry_time_ms: entry.time_ms,
             events: Vec::new(),
-            changed: vec![RecordKey::Meta],
-            put_windows: Default::default(),
+            changed: Vec::new(),
             touched_topics: TopicSet::default(),
             idempotency_key: None,
             caller: None,
@@ -63,53 +60,21 @@ impl<'a> ApplyTransaction<'a> {
         tx
     }
 
-    /// Marks a record as changed, so that it is persisted and the watchers of its topic are woken.
-    pub(super) fn mark_changed(&mut self, key: RecordKey) {
-        if let Some(topic) = WatchTopic::for_record(&key) {
-            self.touch_topic(topic);
-        }
-        self.mark_changed_quietly(key);
-    }
-
-    /// Marks a record as changed without waking any watchers.
-    pub(super) fn mark_changed_quietly(&mut self, key: RecordKey) {
-        if !self.changed.contains(&key) {
-            self.changed.push(key);
-        }
-    }
-
-    /// Like [`Self::mark_changed`], but skips the duplicate check. Use it for a record that no other step of this entry marks.
-    pub(super) fn mark_changed_unique(&mut self, key: RecordKey) {
-        if let Some(topic) = WatchTopic::for_record(&key) {
-            self.touch_topic(topic);
-        }
-        self.changed.push(key);
-    }
-
-    /// Takes over what the tables have noted, and returns all keys that have changed so far.
+    /// Takes over what the storages have noted, and returns all keys that have changed so far.
     pub(super) fn changed_keys(&mut self) -> &[RecordKey] {
-        let mut keys = self.state.versions.take_changed();
-        keys.extend(self.state.rollouts.take_changed());
-        keys.extend(self.state.changes.take_changed());
-        keys.extend(self.state.owners.take_changed());
-        keys.extend(self.state.change_counters.take_changed());
-        keys.extend(self.state.promotion_rules.take_changed());
-        keys.extend(self.state.fleet_variables.take_changed());
-        keys.extend(self.state.sources.take_changed());
-        keys.extend(self.state.endpoints.take_changed());
-        keys.extend(self.state.catalog_progress.take_changed());
-        keys.sort_unstable();
-        keys.dedup();
-        for key in keys {
-            if !self.state.has_rule(ApplyRule::Changes) {
-                self.changed.extend(super::legacy::side_keys(&key));
-            }
-            self.mark_changed_unique(key);
+        let known_count = self.changed.len();
+        self.state
+            .take_changes(&mut self.changed, &mut self.touched_topics);
+        if !self.state.has_rule(ApplyRule::Changes) {
+            self.state.store_side_records(&self.changed[known_count..]);
+            self.state
+                .take_changes(&mut self.changed, &mut self.touched_topics);
         }
         &self.changed
     }
 
-    pub(super) fn touch_topic(&mut self, topic: WatchTopic) {
+    /// Wakes watchers for a change that no record of their topic has, such as one of the metadata.
+    pub(super) fn wake(&mut self, topic: WatchTopic) {
         self.touched_topics.insert(topic);
     }
 
@@ -142,18 +107,17 @@ impl<'a> ApplyTransaction<'a> {
         for event in &self.events {
             let key = (event.index, event.position);
             self.state.events.insert(key, Arc::new(event.clone()));
-            self.changed.push(RecordKey::Event(key.0, key.1));
-            self.touched_topics.insert(WatchTopic::Events);
         }
-        let has_pruned = self.prune_events();
+        self.prune_events();
+        self.changed_keys();
         for topic in WatchTopic::ALL {
             if self.touched_topics.contains(topic) {
                 self.state.topics.modified.insert(topic, self.index);
             }
         }
-        if has_pruned || self.touched_topics != TopicSet::default() {
-            self.changed.push(RecordKey::Changes);
-        }
+        self.changed_keys();
+        self.changed.sort_unstable();
+        self.changed.dedup();
         ApplyOutcome {
             result,
             events: self.events,
@@ -161,10 +125,9 @@ impl<'a> ApplyTransaction<'a> {
         }
     }
 
-    /// Prunes the oldest events beyond the limit, and returns whether there were any. The events of one log entry are pruned
+    /// Prunes the oldest events beyond the limit. The events of one log entry are pruned
     /// together, so that a stream never resumes in a partly pruned entry.
-    fn prune_events(&mut self) -> bool {
-        let mut has_pruned = false;
+    fn prune_events(&mut self) {
         while self.state.events.len() > MAX_EVENTS {
             let Some(oldest) = self.state.events.get_min().map(|(key, _)| key.0) else {
                 break;
@@ -173,12 +136,9 @@ impl<'a> ApplyTransaction<'a> {
             let keys: Vec<_> = keys.map(|(key, _)| *key).collect();
             for key in keys {
                 self.state.events.remove(&key);
-                self.changed.push(RecordKey::Event(key.0, key.1));
             }
             self.state.topics.events_pruned_through = oldest;
-            has_pruned = true;
         }
-        has_pruned
     }
 }
 

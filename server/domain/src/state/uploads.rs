@@ -7,7 +7,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::ApplyTransaction;
-use crate::{CommandError, CommandOutput, PendingUpload, RecordKey, UploadChunk};
+use crate::{CommandError, CommandOutput, PendingUpload, UploadChunk};
 
 impl ApplyTransaction<'_> {
     pub(super) fn apply_upload_chunk(
@@ -43,8 +43,6 @@ impl ApplyTransaction<'_> {
         body.bytes += bytes;
         self.state.uploads.insert(chunk.upload, body);
         self.state.upload_chunks.insert(key, chunk.bytes.clone());
-        self.mark_changed(RecordKey::StagedBody(chunk.upload));
-        self.mark_changed(RecordKey::StagedChunk(chunk.upload, chunk.part));
         Ok(CommandOutput::Done)
     }
 
@@ -89,11 +87,8 @@ impl ApplyTransaction<'_> {
         let Some(body) = self.state.uploads.remove(&upload) else {
             return;
         };
-        self.mark_changed(RecordKey::StagedBody(upload));
         for part in 0..body.parts {
-            if self.state.upload_chunks.remove(&(upload, part)).is_some() {
-                self.mark_changed(RecordKey::StagedChunk(upload, part));
-            }
+            self.state.upload_chunks.remove(&(upload, part));
         }
     }
 }

@@ -100,7 +100,7 @@ pub fn read_backup(
         let record = reader.next()?.map_err(OfflineError::from);
         let counted = record.and_then(|(key, value)| {
             let size = kinds
-                .entry(kind_label(&RecordKey::from_bytes(&key)?))
+                .entry(RecordKey::from_bytes(&key)?.group_name())
                 .or_default();
             size.count += 1;
             size.bytes += (key.len() + value.len()) as u64;
@@ -128,92 +128,4 @@ pub fn read_backup(
         kinds,
         state,
     })
-}
-
-/// Returns the label under which a record's kind is shown to operators.
-fn kind_label(key: &RecordKey) -> &'static str {
-    match key {
-        RecordKey::Meta
-        | RecordKey::Lineage
-        | RecordKey::RestoreReview
-        | RecordKey::Backup
-        | RecordKey::Clock
-        | RecordKey::Secret
-        | RecordKey::CaSuccessions
-        | RecordKey::Keyring
-        | RecordKey::GossipEncryption
-        | RecordKey::LicenseNotes
-        | RecordKey::NodeNote(_)
-        | RecordKey::NodeConditions(_)
-        | RecordKey::KeyringHeld(_)
-        | RecordKey::Budget
-        | RecordKey::Changes => "group",
-        RecordKey::Manager(_) | RecordKey::RemovedManagers => "managers",
-        RecordKey::Node(_) => "nodes",
-        RecordKey::MetricsAddress(_)
-        | RecordKey::Drain(_)
-        | RecordKey::Drift(_)
-        | RecordKey::NodeMove(_)
-        | RecordKey::Labels(_)
-        | RecordKey::NodeProfile(_)
-        | RecordKey::FormerNode(_) => "what is told of nodes",
-        RecordKey::Certificate(_) => "certificates",
-        RecordKey::Fleet(_) | RecordKey::FleetGateway(_) => "fleets",
-        RecordKey::FleetJudge(_) | RecordKey::RolloutJudge(..) => "judge options",
-        RecordKey::Version(..) => "versions",
-        RecordKey::RevokedNode(_) => "revoked node",
-        RecordKey::VersionHistory(..) => "version history",
-        RecordKey::StagedBody(_) | RecordKey::StagedChunk(..) => "unpublished documents",
-        RecordKey::License => "licences",
-        RecordKey::Token(_) => "tokens",
-        RecordKey::TokenScope(_) | RecordKey::TokenDetails(_) | RecordKey::AccessSettings => {
-            "bounds of tokens"
-        }
-        RecordKey::SignInProvider(_) | RecordKey::SignInRule(_) | RecordKey::RuleCombination => {
-            "sign-in"
-        }
-        RecordKey::KeyUsage(_) | RecordKey::KeyUsageStart => "usage of API keys",
-        RecordKey::Endpoint(..) | RecordKey::CatalogProgress(_) => "histories of endpoints",
-        RecordKey::InputUsage(..) => "names in use",
-        RecordKey::RequiredDeclarations(_)
-        | RecordKey::Enforcement(_)
-        | RecordKey::RolloutReview(..) => "enforced policies",
-        RecordKey::Team(..) | RecordKey::TeamQueue(_) | RecordKey::VersionTeams(..) => "teams",
-        RecordKey::TeamChange(..)
-        | RecordKey::PlatformChange(..)
-        | RecordKey::Owner(..)
-        | RecordKey::Source(..)
-        | RecordKey::ChangeCounters(_) => "changes",
-        RecordKey::PromotionRule(_) | RecordKey::FleetVariables(_) => {
-            "promotion rules and variables"
-        }
-        RecordKey::Audit(_)
-        | RecordKey::AuditAnchor
-        | RecordKey::TrailRecord(..)
-        | RecordKey::TrailAnchor(_) => "audit trail",
-        RecordKey::JoinToken(_) => "join tokens",
-        RecordKey::Recent(_)
-        | RecordKey::Window(_)
-        | RecordKey::Series(_)
-        | RecordKey::ClosedWindows
-        | RecordKey::LastFoldedFleet
-        | RecordKey::SeriesMeta => "statistics",
-        RecordKey::Event(..) | RecordKey::Troubles => "events",
-        RecordKey::Incident(_)
-        | RecordKey::IncidentDetails(_)
-        | RecordKey::Silences
-        | RecordKey::TeamAcknowledgement(_)
-        | RecordKey::LabelSilence(_) => "incidents",
-        RecordKey::Objective(..) => "objectives",
-        RecordKey::Destination(_) | RecordKey::DestinationRouting(_) => "destinations",
-        RecordKey::AccessList(_) | RecordKey::AccessEntry(..) | RecordKey::ApiKeyUsage(..) => {
-            "API keys and revocations"
-        }
-        RecordKey::Policy(_)
-        | RecordKey::Freeze(_)
-        | RecordKey::Orders(_)
-        | RecordKey::Rollout(..) => "rollouts",
-        RecordKey::File(..) | RecordKey::Bundle(..) => "files of bundles",
-        RecordKey::Idempotency(_) | RecordKey::IdempotencyAge(..) => "idempotency keys",
-    }
 }

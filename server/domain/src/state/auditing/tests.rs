@@ -200,7 +200,7 @@ fn the_chain_holds_after_a_restart_and_breaks_where_anything_was_changed() {
     }
     let loaded = ClusterState::from_records(group.state.records()).expect("its own records");
     assert_eq!(writes(&loaded).verify(), Ok(writes(&group.state).head()));
-    for (index, record) in writes(&loaded).records.clone() {
+    for (index, record) in imbl::OrdMap::clone(&writes(&loaded).records) {
         let mut tampered = loaded.clone();
         let mut record = record.as_ref().clone();
         record.actor.address = Some("198.51.100.1".into());

@@ -168,7 +168,7 @@ impl ApplyTransaction<'_> {
             counters.last_of_platform += skipped;
             counters.last_of_teams += skipped;
             counters.last_lost_rollout = self.state.last_rollout_id(&fleet) + skipped;
-            self.state.change_counters.insert(&fleet, (), counters);
+            self.state.change_counters.insert(fleet, counters);
         }
     }
 }

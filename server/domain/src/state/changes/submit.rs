@@ -172,7 +172,7 @@ impl ApplyTransaction<'_> {
                 ChangeId::Team(counters.last_of_teams)
             }
         };
-        self.state.change_counters.insert(fleet, (), counters);
+        self.state.change_counters.insert(fleet.clone(), counters);
         id
     }
 

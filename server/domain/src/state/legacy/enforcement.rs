@@ -5,14 +5,13 @@ use crate::change::PolicyBinding;
 use crate::state::{ApplyTransaction, ClusterState};
 use crate::{
     ApplyRule, Command, CommandOutput, EventKind, FleetName, Identity, JudgeOptions,
-    PolicyViolation, RecordKey, ReviewStatus, Rollout, RolloutChange, RolloutOptions, RolloutPhase,
+    PolicyViolation, ReviewStatus, Rollout, RolloutChange, RolloutOptions, RolloutPhase,
     RolloutReview, TokenGrant, TokenId, VersionPublication,
 };
 
 impl ClusterState {
     pub(super) fn review(&self, rollout: &Rollout) -> Option<&RolloutReview> {
-        self.legacy
-            .reviews
+        self.legacy_reviews
             .get(&(rollout.fleet.clone(), rollout.id))
     }
 
@@ -164,10 +163,8 @@ impl ApplyTransaction<'_> {
     }
 
     pub(super) fn store_review(&mut self, fleet: &FleetName, id: u64, review: RolloutReview) {
-        self.mark_changed(RecordKey::RolloutReview(fleet.clone(), id));
         self.state
-            .legacy
-            .reviews
+            .legacy_reviews
             .insert((fleet.clone(), id), review);
     }
 }

@@ -2,18 +2,16 @@
 //! since is stored in side records, with keys of their own.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::publication::TeamPublication;
-use crate::record::{decode, encode};
 use crate::rollout::RolloutJudgeRecord;
 use crate::state::{ApplyTransaction, ClusterState};
 use crate::table::{FirstFormat, Format};
 use crate::{
-    ApplyRule, Change, ChangeId, Digest, FleetName, Millis, Owner, RecordDecodeError, RecordKey,
+    ApplyRule, Change, ChangeId, Digest, FleetName, Millis, Owner, RecordKey,
     ResolvedRolloutPolicy, Rollout, RolloutBatch, RolloutChange, RolloutOptions, RolloutPhase,
     RolloutReason, VersionRecord,
 };
@@ -107,7 +105,7 @@ impl Format for Change {
 }
 
 /// The id of each team's publication in a version.
-pub(super) type VersionTeams = BTreeMap<String, u64>;
+pub(crate) type VersionTeams = BTreeMap<String, u64>;
 
 pub(super) fn teams_in(version: &VersionRecord) -> VersionTeams {
     let parts = version.parts.iter();
@@ -116,242 +114,100 @@ pub(super) fn teams_in(version: &VersionRecord) -> VersionTeams {
         .collect()
 }
 
-pub(in crate::state) fn side_keys(key: &RecordKey) -> Vec<RecordKey> {
-    match key {
-        RecordKey::Version(fleet, number) => {
-            let kinds = [
-                RecordKey::Bundle,
-                RecordKey::VersionHistory,
-                RecordKey::VersionTeams,
-            ];
-            kinds.map(|kind| kind(fleet.clone(), *number)).into()
-        }
-        RecordKey::Rollout(fleet, id) => vec![RecordKey::RolloutJudge(fleet.clone(), *id)],
-        _ => Vec::new(),
-    }
-}
-
 impl ClusterState {
-    pub(in crate::state) fn encode_legacy_record(&self, key: &RecordKey) -> Option<Vec<u8>> {
-        if self.has_rule(ApplyRule::Changes) {
-            return None;
-        }
-        if let Some(unattached) = self.legacy.unattached.get(key) {
-            return Some(unattached.to_vec());
-        }
-        match key {
-            RecordKey::Bundle(fleet, number) => {
-                self.version(fleet, *number)?.files.as_ref().map(encode)
-            }
-            RecordKey::VersionHistory(fleet, number) => {
-                self.version(fleet, *number)?.history.as_ref().map(encode)
-            }
-            RecordKey::VersionTeams(fleet, number) => {
-                let teams = teams_in(self.version(fleet, *number)?);
-                (!teams.is_empty()).then(|| encode(&teams))
-            }
-            RecordKey::RolloutJudge(fleet, id) => {
-                let judge = &self.rollout(fleet, *id)?.judge;
-                (**judge != RolloutJudgeRecord::default()).then(|| encode(judge))
-            }
-            RecordKey::RolloutReview(fleet, id) => {
-                self.legacy.reviews.get(&(fleet.clone(), *id)).map(encode)
-            }
-            RecordKey::TeamQueue(fleet) => self.legacy.team_queues.get(fleet).map(encode),
-            _ => None,
-        }
-    }
-
-    pub(in crate::state) fn load_legacy_record(
-        &mut self,
-        key: RecordKey,
-        value: &Bytes,
-    ) -> Result<(), RecordDecodeError> {
-        let legacy = &mut self.legacy;
-        match &key {
-            RecordKey::RolloutReview(fleet, id) => drop(
-                legacy
-                    .reviews
-                    .insert((fleet.clone(), *id), decode(&key, value)?),
-            ),
-            RecordKey::TeamQueue(fleet) => drop(
-                legacy
-                    .team_queues
-                    .insert(fleet.clone(), decode(&key, value)?),
-            ),
-            _ => drop(legacy.unattached.insert(key, value.clone())),
-        }
-        Ok(())
-    }
-
-    /// Moves the loaded side records into their versions and rollouts.
-    pub(in crate::state) fn attach_side_records(&mut self) -> Result<(), RecordDecodeError> {
-        for (key, value) in std::mem::take(&mut self.legacy.unattached) {
-            if let RecordKey::RolloutJudge(fleet, id) = &key {
-                let judge = decode(&key, &value)?;
-                self.rollouts
-                    .update(fleet, id, |rollout| rollout.judge = judge);
-                continue;
-            }
-            let (RecordKey::Bundle(fleet, number)
-            | RecordKey::VersionHistory(fleet, number)
-            | RecordKey::VersionTeams(fleet, number)) = &key
-            else {
-                continue;
-            };
-            let Some(mut version) = self
-                .version(fleet, *number)
-                .map(|version| VersionRecord::clone(version))
-            else {
-                self.legacy.unattached.insert(key, value);
-                continue;
-            };
+    /// Follows the changes of these versions and rollouts. The lists of files and teams of a removed
+    /// version stay until the next tick.
+    pub(in crate::state) fn store_side_records(&mut self, changed: &[RecordKey]) {
+        for key in changed {
             match key {
-                RecordKey::Bundle(..) => version.files = Some(decode(&key, &value)?),
-                RecordKey::VersionHistory(..) => version.history = Some(decode(&key, &value)?),
-                _ => {
-                    let teams = decode::<VersionTeams>(&key, &value)?.into_iter();
-                    version
-                        .parts
-                        .extend(teams.map(|(team, id)| (Owner::Team(team), ChangeId::Team(id))));
+                RecordKey::Version(fleet, number) => {
+                    let key = (fleet.clone(), *number);
+                    let Some(version) = self.versions.get(fleet, number) else {
+                        self.legacy_histories.remove(&key);
+                        continue;
+                    };
+                    let teams = Some(teams_in(version)).filter(|teams| !teams.is_empty());
+                    self.legacy_version_teams.set(key.clone(), teams);
+                    self.legacy_bundles.set(key.clone(), version.files.clone());
+                    self.legacy_histories.set(key, version.history);
                 }
+                RecordKey::Rollout(fleet, id) => {
+                    let judge = self
+                        .rollouts
+                        .get(fleet, id)
+                        .map(|rollout| rollout.judge.clone());
+                    let judge = judge.filter(|judge| **judge != RolloutJudgeRecord::default());
+                    self.legacy_judges.set((fleet.clone(), *id), judge);
+                }
+                _ => {}
             }
+        }
+    }
+
+    /// Copies the loaded side records into their versions and rollouts.
+    pub(in crate::state) fn attach_side_records(&mut self) {
+        if self.has_rule(ApplyRule::Changes) {
+            return;
+        }
+        for (fleet, number, version) in self.versions.clone().iter() {
+            let key = (fleet.clone(), *number);
+            let teams = self.legacy_version_teams.get(&key).into_iter().flatten();
+            let version = VersionRecord {
+                files: self.legacy_bundles.get(&key).cloned(),
+                history: self.legacy_histories.get(&key).cloned(),
+                parts: teams
+                    .map(|(team, id)| (Owner::Team(team.clone()), ChangeId::Team(*id)))
+                    .collect(),
+                ..VersionRecord::clone(version)
+            };
             self.versions.load(fleet, *number, version);
         }
-        self.rollouts.take_changed();
-        Ok(())
-    }
-
-    /// As much of a version as its own record holds.
-    pub(in crate::state) fn without_side_records(
-        &self,
-        version: &Arc<VersionRecord>,
-    ) -> Arc<VersionRecord> {
-        if self.has_rule(ApplyRule::Changes) {
-            return version.clone();
+        for ((fleet, id), judge) in self.legacy_judges.iter() {
+            if let Some(rollout) = self.rollouts.get(fleet, id) {
+                let rollout = Rollout {
+                    judge: judge.clone(),
+                    ..Rollout::clone(rollout)
+                };
+                self.rollouts.load(fleet, *id, rollout);
+            }
         }
-        Arc::new(VersionRecord::migrate(version.downgrade()))
-    }
-
-    /// The keys that one kind of side record can have, in order.
-    fn side_keys_of_versions(
-        &self,
-        kind: fn(FleetName, u64) -> RecordKey,
-    ) -> impl Iterator<Item = RecordKey> {
-        let mut keys = Vec::new();
-        if !self.has_rule(ApplyRule::Changes) {
-            let sample = std::mem::discriminant(&kind(FleetName::default_fleet(), 0));
-            keys.extend(
-                self.versions
-                    .iter()
-                    .map(|(fleet, number, _)| kind(fleet.clone(), *number)),
-            );
-            keys.extend(
-                self.legacy
-                    .unattached
-                    .keys()
-                    .filter(|key| std::mem::discriminant(*key) == sample)
-                    .cloned(),
-            );
-            keys.sort();
-        }
-        keys.into_iter()
-    }
-
-    pub(in crate::state) fn bundle_keys(&self) -> impl Iterator<Item = RecordKey> {
-        self.side_keys_of_versions(RecordKey::Bundle)
-    }
-
-    pub(in crate::state) fn history_keys(&self) -> impl Iterator<Item = RecordKey> {
-        self.side_keys_of_versions(RecordKey::VersionHistory)
-    }
-
-    pub(in crate::state) fn version_team_keys(&self) -> impl Iterator<Item = RecordKey> {
-        self.side_keys_of_versions(RecordKey::VersionTeams)
-    }
-
-    pub(in crate::state) fn rollout_judge_keys(&self) -> impl Iterator<Item = RecordKey> {
-        self.rollouts
-            .iter()
-            .map(|(fleet, id, _)| RecordKey::RolloutJudge(fleet.clone(), *id))
-    }
-
-    pub(in crate::state) fn review_keys(&self) -> impl Iterator<Item = RecordKey> {
-        self.legacy
-            .reviews
-            .keys()
-            .map(|(fleet, id)| RecordKey::RolloutReview(fleet.clone(), *id))
-    }
-
-    pub(in crate::state) fn team_queue_keys(&self) -> impl Iterator<Item = RecordKey> {
-        self.legacy
-            .team_queues
-            .keys()
-            .cloned()
-            .map(RecordKey::TeamQueue)
     }
 }
 
 impl ApplyTransaction<'_> {
-    /// Retains the lists of files and teams of a version whose record is about to be removed.
-    pub(in crate::state) fn detach_side_records(&mut self, fleet: &FleetName, number: u64) {
-        for kind in [RecordKey::Bundle, RecordKey::VersionTeams] {
-            let key = kind(fleet.clone(), number);
-            if let Some(value) = self.state.encode_legacy_record(&key) {
-                self.state.legacy.unattached.insert(key, value.into());
-            }
-        }
-    }
-
     /// Drops the lists of files and teams of the versions that have no document. No watcher wakes.
     pub(in crate::state) fn prune_side_records(&mut self) {
         if self.state.has_rule(ApplyRule::Changes) {
             return;
         }
-        for (key, _) in std::mem::take(&mut self.state.legacy.unattached) {
-            self.mark_changed_unique(key);
-        }
-        let all = self.state.versions.iter().map(|(_, _, version)| version);
-        let stale = all.filter(|version| {
-            !version.has_document() && (version.files.is_some() || !version.parts.is_empty())
-        });
-        for version in Vec::from_iter(stale.cloned()) {
-            let VersionRecord { fleet, number, .. } = version.as_ref();
-            self.mark_changed_unique(RecordKey::Bundle(fleet.clone(), *number));
-            self.mark_changed_unique(RecordKey::VersionTeams(fleet.clone(), *number));
-            let pruned = VersionRecord {
-                files: None,
-                parts: BTreeMap::new(),
-                ..VersionRecord::clone(&version)
-            };
-            self.state.versions.load(fleet, *number, pruned);
+        let versions = self.state.versions.clone();
+        let is_gone = |(fleet, number): &(FleetName, u64)| versions.get(fleet, number).is_none();
+        self.state
+            .legacy_bundles
+            .remove_where(|key, _| is_gone(key));
+        self.state
+            .legacy_version_teams
+            .remove_where(|key, _| is_gone(key));
+        for (fleet, number, version) in versions.iter() {
+            if !version.has_document() && (version.files.is_some() || !version.parts.is_empty()) {
+                let pruned = VersionRecord {
+                    files: None,
+                    parts: BTreeMap::new(),
+                    ..VersionRecord::clone(version)
+                };
+                self.state.versions.insert_quietly(fleet, *number, pruned);
+            }
         }
     }
 
     pub(in crate::state) fn remove_legacy_records(&mut self, fleet: &FleetName) {
-        let reviews = self
-            .state
-            .legacy
-            .reviews
-            .keys()
-            .filter(|(own, _)| own == fleet);
-        for id in Vec::from_iter(reviews.map(|(_, id)| *id)) {
-            self.remove_review(fleet, id);
-        }
-        if self.state.legacy.team_queues.remove(fleet).is_some() {
-            self.mark_changed(RecordKey::TeamQueue(fleet.clone()));
-        }
+        self.state
+            .legacy_reviews
+            .remove_where(|(own, _), _| own == fleet);
+        self.state.legacy_team_queues.remove(fleet);
     }
 
     pub(in crate::state) fn remove_review(&mut self, fleet: &FleetName, id: u64) {
-        if self
-            .state
-            .legacy
-            .reviews
-            .remove(&(fleet.clone(), id))
-            .is_some()
-        {
-            self.mark_changed(RecordKey::RolloutReview(fleet.clone(), id));
-        }
+        self.state.legacy_reviews.remove(&(fleet.clone(), id));
     }
 }

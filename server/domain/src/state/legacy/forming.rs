@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use crate::state::{ApplyTransaction, ClusterState, membership::WINDOW_RETENTION_MS};
-use crate::{ApplyRule, FleetName, NodeId, PackedWindow, RecordKey, StatisticsSample, WindowKey};
+use crate::{ApplyRule, FleetName, NodeId, PackedWindow, StatisticsSample, WindowKey};
 
 /// Maximum number of legacy windows that each statistics entry or tick migrates.
 const MAX_MIGRATED_PER_ENTRY: usize = 32;
@@ -32,9 +32,11 @@ impl ApplyTransaction<'_> {
             start_ms: sample.window_start_ms(),
             node_id,
         };
-        let window = self.state.legacy_windows.entry(key.clone()).or_default();
+        let window = self
+            .state
+            .legacy_windows
+            .get_or_insert_with(key, Default::default);
         Arc::make_mut(window).add(sample);
-        self.mark_changed(RecordKey::Window(key));
     }
 
     /// Migrates one batch of legacy windows to the current format, once the feature level has been raised.
@@ -53,7 +55,6 @@ impl ApplyTransaction<'_> {
             let packed = PackedWindow::from_legacy_window(&window);
             self.add_packed(&key.fleet, key.node_id, key.start_ms, &packed);
             self.state.legacy_windows.remove(&key);
-            self.mark_changed(RecordKey::Window(key));
         }
     }
 
@@ -66,7 +67,6 @@ impl ApplyTransaction<'_> {
             .filter(|it| it.start_ms < cutoff);
         for key in expired.cloned().collect::<Vec<_>>() {
             self.state.legacy_windows.remove(&key);
-            self.mark_changed(RecordKey::Window(key));
         }
     }
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use super::side_keys;
 use crate::change::{AuthorInput, ChangeCounters, OwnerRecord};
 use crate::state::{ApplyTransaction, ClusterState};
 use crate::{
@@ -18,8 +17,7 @@ impl ApplyTransaction<'_> {
         old.meta.feature_level = ApplyRule::Changes.level() - 1;
         for fleet in old.fleets.keys() {
             let queue = old
-                .legacy
-                .team_queues
+                .legacy_team_queues
                 .get(fleet)
                 .cloned()
                 .unwrap_or_default();
@@ -29,7 +27,7 @@ impl ApplyTransaction<'_> {
                 last_lost_rollout: 0,
                 released_at: queue.released_at,
             };
-            self.state.change_counters.insert(fleet, (), counters);
+            self.state.change_counters.insert(fleet.clone(), counters);
             self.migrate_publications(&old, fleet);
             self.migrate_versions(&old, fleet);
             if let Some(rollout) = old.latest_rollout(fleet)
@@ -52,16 +50,12 @@ impl ApplyTransaction<'_> {
         self.state.versions.rewrite();
         self.state.rollouts.rewrite();
         self.state.changes.rewrite();
-        let main_keys = old.versions.keys().chain(old.rollouts.keys());
-        let replaced = main_keys
-            .flat_map(|key| side_keys(&key))
-            .chain(old.legacy.unattached.keys().cloned())
-            .chain(old.review_keys())
-            .chain(old.team_queue_keys());
-        for key in replaced {
-            self.mark_changed_unique(key);
-        }
-        self.state.legacy = Default::default();
+        self.state.legacy_bundles.clear();
+        self.state.legacy_histories.clear();
+        self.state.legacy_version_teams.clear();
+        self.state.legacy_judges.clear();
+        self.state.legacy_reviews.clear();
+        self.state.legacy_team_queues.clear();
     }
 
     /// The released levels may let a restart go on after a rollback, which its end would then undo.
@@ -76,7 +70,7 @@ impl ApplyTransaction<'_> {
     }
 
     fn migrate_publications(&mut self, old: &ClusterState, fleet: &FleetName) {
-        let Some(queue) = old.legacy.team_queues.get(fleet) else {
+        let Some(queue) = old.legacy_team_queues.get(fleet) else {
             return;
         };
         for change in old.changes(fleet) {

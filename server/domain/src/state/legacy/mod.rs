@@ -20,28 +20,16 @@ mod teams;
 mod translation;
 mod wording;
 
-use bytes::Bytes;
-use imbl::OrdMap;
-
 use super::ApplyTransaction;
 use crate::change::PolicyBinding;
 use crate::{
-    ApplyRule, Command, CommandError, CommandOutput, FleetName, JudgeOptions, RecordKey,
-    RolloutOptions, RolloutReview, TeamCommand,
+    ApplyRule, Command, CommandError, CommandOutput, FleetName, JudgeOptions, RolloutOptions,
+    TeamCommand,
 };
 
-pub(super) use formats::side_keys;
+pub(super) use formats::VersionTeams;
 pub(super) use publication::describe;
-
-/// The records that the raise replaces.
-#[derive(Clone, Debug, Default)]
-pub(super) struct LegacyRecords {
-    reviews: OrdMap<(FleetName, u64), RolloutReview>,
-    team_queues: OrdMap<FleetName, team_queue::TeamQueue>,
-    /// Side records without their version, which stay until the next tick. While a state is
-    /// loaded, all side records wait here.
-    unattached: OrdMap<RecordKey, Bytes>,
-}
+pub(super) use team_queue::TeamQueue;
 
 /// What a command's wrappers say about it.
 #[derive(Default)]

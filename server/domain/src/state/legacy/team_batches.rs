@@ -6,8 +6,8 @@ use super::team_queue::{ActiveBatch, TeamQueue, culprit};
 use crate::change::BatchProgress;
 use crate::state::ApplyTransaction;
 use crate::{
-    CommandError, CommandOutput, ComposedVersion, FindingSubject, FleetName, RecordKey, Rollout,
-    RolloutPhase, RolloutReason, STALL_TIMEOUT_MS, VersionPublication, format_duration,
+    CommandError, CommandOutput, ComposedVersion, FindingSubject, FleetName, Rollout, RolloutPhase,
+    RolloutReason, STALL_TIMEOUT_MS, VersionPublication, format_duration,
 };
 
 /// A node's refusal can be long, and each member of a batch stores it.
@@ -224,12 +224,9 @@ impl ApplyTransaction<'_> {
     }
 
     pub(super) fn team_queue_mut(&mut self, fleet: &FleetName) -> &mut TeamQueue {
-        self.mark_changed(RecordKey::TeamQueue(fleet.clone()));
         self.state
-            .legacy
-            .team_queues
-            .entry(fleet.clone())
-            .or_default()
+            .legacy_team_queues
+            .get_or_insert_with(fleet.clone(), Default::default)
     }
 
     fn record_progress(&mut self, rollout: &Rollout) {
@@ -242,7 +239,7 @@ impl ApplyTransaction<'_> {
     }
 
     pub(in crate::state) fn settle_team_publications(&mut self, fleet: &FleetName) {
-        if self.state.legacy.team_queues.contains_key(fleet) {
+        if self.state.legacy_team_queues.contains_key(fleet) {
             self.follow_serving_version(fleet);
             self.follow_batch(fleet);
         }
@@ -270,7 +267,7 @@ impl ApplyTransaction<'_> {
     }
 
     fn follow_batch(&mut self, fleet: &FleetName) {
-        let queue = self.state.legacy.team_queues.get(fleet);
+        let queue = self.state.legacy_team_queues.get(fleet);
         let Some(batch) = queue.and_then(|queue| queue.batch.clone()) else {
             return;
         };

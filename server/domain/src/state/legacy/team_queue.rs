@@ -49,7 +49,7 @@ impl ClusterState {
 
     /// The rollout that begins again before the next batch. A later version of the platform takes its place.
     pub(crate) fn interrupted_rollout(&self, fleet: &FleetName) -> Option<&Arc<Rollout>> {
-        let rollout = self.rollout(fleet, self.legacy.team_queues.get(fleet)?.interrupted?)?;
+        let rollout = self.rollout(fleet, self.legacy_team_queues.get(fleet)?.interrupted?)?;
         let mut later = rollout.version + 1..=self.fleet(fleet)?.newest;
         let is_due = self.version(fleet, rollout.version)?.has_document()
             && later.all(|number| self.is_team_version(fleet, number));
@@ -111,7 +111,7 @@ impl ClusterState {
 
     /// The rollout of the fleet's batch, if that has missed its deadline. An operator's pause has none.
     pub(crate) fn stalled_legacy_batch(&self, fleet: &FleetName, now: Millis) -> Option<u64> {
-        let batch = self.legacy.team_queues.get(fleet)?.batch.as_ref()?;
+        let batch = self.legacy_team_queues.get(fleet)?.batch.as_ref()?;
         let window_ms = self.rollout(fleet, batch.rollout)?.rules.verify_ms;
         if batch.progress.is_paused_by_hand
             || now < batch.progress_ms + window_ms + STALL_TIMEOUT_MS

@@ -54,7 +54,7 @@ impl ClusterState {
         });
         // A publication that repeats the serving endpoints leaves the way back open.
         let mut first_version = current.version;
-        let adoption = self.legacy.team_queues.get(fleet)?.adoptions.get(team);
+        let adoption = self.legacy_team_queues.get(fleet)?.adoptions.get(team);
         for publication in served.take_while(|publication| publication.digest == current.digest) {
             if publication.is_rollback || Some(&publication.id) <= adoption {
                 return None;
@@ -74,8 +74,7 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn legacy_released_at(&self, fleet: &FleetName) -> u64 {
-        self.legacy
-            .team_queues
+        self.legacy_team_queues
             .get(fleet)
             .map_or(0, |queue| queue.released_at)
     }

@@ -38,7 +38,7 @@ fn what_is_rejected_or_repeated_wakes_nobody() {
     };
     group.apply(transition).expect_err("it is not down");
     group.publish(Some(Digest([9; 32])), 1).expect_err("stale");
-    assert_eq!(group.state.topics, before);
+    assert_eq!(*group.state.topics, *before);
 }
 
 #[test]
