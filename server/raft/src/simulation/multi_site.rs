@@ -16,6 +16,9 @@ const IDLE_DURATION: Duration = Duration::from_secs(60);
 /// Longer than the ten seconds that a follower may wait before it starts an election.
 const FAILOVER_WAIT: Duration = Duration::from_secs(12);
 
+/// One more election timeout, and the election.
+const SPLIT_VOTE_WAIT: Duration = Duration::from_secs(7);
+
 pub(super) fn run_multi_site(
     seed: u64,
     timers: RaftTimers,
@@ -60,6 +63,16 @@ async fn scenario(dir: &Path, timers: RaftTimers, short_partition: Duration) -> 
     }
     world.net().set_cut(cut);
     world.sleep(FAILOVER_WAIT).await;
+    let first_term = before.iter().flatten().map(|view| view.term).max();
+    let term = leadership_views(&machines)
+        .iter()
+        .flatten()
+        .map(|view| view.term)
+        .max();
+    if term > first_term {
+        // An election has begun in time, but its vote may be split.
+        world.sleep(SPLIT_VOTE_WAIT).await;
+    }
     let mut others = machines
         .iter()
         .filter(|it| it.machine_id() != leader.machine_id());
