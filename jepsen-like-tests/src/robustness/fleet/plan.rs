@@ -100,14 +100,16 @@ pub fn plan_packet_loss(seed: u64, scope: NodePlanScope) -> Vec<ScheduledNodeFau
     }
 }
 
-/// Whether a node's clock jumps in the first half of a run. This is true for most seeds.
+/// Whether a running node's clock jumps in the first half of a run. One that is restarted with the
+/// wrong clock may see no jump.
 pub fn has_early_clock_jump(seed: u64, time: Duration) -> bool {
     let time_ms = time.as_millis() as u64;
     let scope = NodePlanScope {
         nodes: NODE_COUNT,
         time_ms,
     };
-    let jumps = |step: &ScheduledNodeFault| matches!(step.fault, NodeFault::Clock { .. });
+    let jumps =
+        |step: &ScheduledNodeFault| matches!(step.fault, NodeFault::Clock { crash: false, .. });
     let steps = plan(seed, scope);
     steps.iter().any(|it| jumps(it) && it.at_ms < time_ms / 2)
 }
