@@ -62,7 +62,11 @@ fn write_snapshot(state: &mut ClusterState, last: u64, files: &SnapshotFiles) {
     for index in reached + 1..=last {
         let command = match index {
             1 => bootstrap(),
-            index => publish(index - 1),
+            2 => Command::RaiseFeatureLevel {
+                level: krakend_domain::FEATURE_LEVEL,
+                by: "admin".into(),
+            },
+            index => publish(index - 2),
         };
         let entry = LogEntry {
             time_ms: 1,
