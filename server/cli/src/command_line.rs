@@ -47,7 +47,7 @@ pub fn parse(
     program: Command,
     line: impl IntoIterator<Item = OsString>,
 ) -> Result<ArgMatches, clap::Error> {
-    let program = spelling::with_aliases(program);
+    let program = help::with_short_help(spelling::with_aliases(program));
     let program = help::with_grouped_commands(help::with_examples(program));
     let program = krakend_settings::without_empty_variables(default_fleet::with_help(program));
     let mut line: Vec<_> = line.into_iter().collect();

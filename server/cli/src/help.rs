@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use clap::Command;
+use clap::{Arg, Command};
 
 /// The end of both programs' long help.
 pub const CLIENT_NOTES: &str = "Each resource takes `list` and `show`, and lists without a verb. Its singular and plural both work, as do `ls`, `get`, `create`, `add`, `delete` and `rm` where they are unambiguous.
@@ -135,4 +135,31 @@ pub fn with_grouped_commands(program: Command) -> Command {
         .mut_subcommands(|command| command.hide(true))
         .override_usage(usage)
         .help_template(template)
+}
+
+/// The most flags of its own that a command's `-h` shows. `--help` has all.
+const MAX_SHORT_HELP_FLAGS: usize = 10;
+
+/// The flags that people use most, in that order.
+const USUAL_FLAGS: &str = "fleet message team wait from to if-changed expect yes dry-run platform \
+    change url url-file format severity label webhook prometheus query min max authorization-file \
+    endpoint since until failed slow status node backend action actor search limit follow watch \
+    canary verify now reason batches approval on-failure served-in served-for error-margin timeout \
+    accept replace subscriber level max-nodes days feature secret-file key-file";
+
+/// Limits each subcommand's `-h` to its usual flags.
+pub fn with_short_help(parent: Command) -> Command {
+    parent.mut_subcommands(|command| {
+        let shown = command.get_arguments().filter(|flag| !flag.is_hide_set());
+        let flags = Vec::from_iter(shown.filter_map(Arg::get_long));
+        if flags.len() <= MAX_SHORT_HELP_FLAGS {
+            return with_short_help(command);
+        }
+        let usual = USUAL_FLAGS.split(' ').filter(|name| flags.contains(name));
+        let usual = Vec::from_iter(usual.take(MAX_SHORT_HELP_FLAGS));
+        with_short_help(command.mut_args(|flag| {
+            let is_rare = flag.get_long().is_some_and(|name| !usual.contains(&name));
+            flag.hide_short_help(is_rare)
+        }))
+    })
 }

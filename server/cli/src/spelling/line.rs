@@ -6,7 +6,7 @@ use clap::{Arg, Command, error::ErrorKind};
 
 use super::{
     default_verb, join_path,
-    table::{OVERVIEWS, REJECTED_VERBS, REPORTS, VERBS},
+    table::{CONFIG_VERBS, OVERVIEWS, REJECTED_VERBS, REPORTS, VERBS},
 };
 
 /// The innermost command that a line names.
@@ -31,6 +31,11 @@ pub fn complete_line(
 ) -> Result<Vec<OsString>, clap::Error> {
     let named = find_command(program, &line);
     if named.path.is_empty() {
+        let word = named.operand_index.and_then(|index| line[index].to_str());
+        if let Some(verb) = word.filter(|word| CONFIG_VERBS.contains(word)) {
+            let message = format!("there is no command `{verb}`: use `config {verb}`\n");
+            return Err(clap::Error::raw(ErrorKind::InvalidSubcommand, message).with_cmd(program));
+        }
         return Ok(line);
     }
     let path = named.path.as_str();

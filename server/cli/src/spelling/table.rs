@@ -68,6 +68,9 @@ pub const REJECTED_VERBS: &[RejectedVerb] = &[
     RejectedVerb { resource: "rollout", verb: "remove", advice: "`rollout abort` rolls the nodes back, and `rollout pause` leaves them as they are" },
 ];
 
+/// The verbs of `config` that people type without it.
+pub const CONFIG_VERBS: &[&str] = &["check", "promote", "publish", "rollback"];
+
 pub struct FilterFlag {
     pub shown: &'static str,
     pub aliases: &'static [&'static str],

@@ -322,3 +322,20 @@ fn has_flag(command: &Command, long: &str) -> bool {
         flag.get_long() == Some(long) || flag.get_all_aliases().unwrap_or_default().contains(&long)
     })
 }
+
+#[test]
+fn short_help_has_the_usual_flags_and_a_verb_of_config_points_there() {
+    let output = |line: &str| {
+        let program = OperatorCommand::augment_subcommands(Command::new("krakendctl"));
+        let words = ["krakendctl"].into_iter().chain(line.split(' '));
+        let parsed = crate::command_line::parse(program, words.map(OsString::from));
+        parsed.expect_err(line).to_string()
+    };
+    let short = output("config publish -h");
+    assert!(
+        short.contains("--wait") && !short.contains("--warm-up"),
+        "{short}"
+    );
+    assert!(output("config publish --help").contains("--warm-up"));
+    assert!(output("publish krakend.json").contains("`config publish`"));
+}
