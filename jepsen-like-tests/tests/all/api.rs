@@ -166,6 +166,12 @@ fn audit_record_hash(record: &Value) -> Result<String> {
         put(change["version"].as_u64().map(|number| number.to_string()));
         put(string(&change["commit"]));
     }
+    put(Some(list("edits").len().to_string()));
+    for edit in list("edits") {
+        for key in ["action", "subject", "fleet", "team", "before", "after"] {
+            put(string(&edit[key]));
+        }
+    }
     let hash = Sha256::digest(text.as_bytes());
     Ok(hex::encode(hash))
 }

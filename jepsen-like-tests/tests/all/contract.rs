@@ -90,7 +90,7 @@ max-stream-events = 2
 positive_data_acceptance.expected-statuses = ["2xx", "3xx", "401", "403", "404", "409", "410", "422", "428", "429", "5xx"]
 
 [[operations]]
-include-path = ["/v1/events", "/v1/failures", "/v1/log-level", "/v1/nodes/{id}/log-level", "/v1/requests", "/v1/statistics", "/v1/timeline"]
+include-path = ["/v1/events", "/v1/events/history", "/v1/failures", "/v1/log-level", "/v1/nodes/{id}/log-level", "/v1/requests", "/v1/statistics", "/v1/timeline"]
 checks.positive_data_acceptance.enabled = false
 
 [[operations]]

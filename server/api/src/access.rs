@@ -46,14 +46,14 @@ pub struct ApiKeyRolesRequest {
 pub struct ImportedApiKey {
     pub name: String,
     /// A secret, of which only the hash is stored.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
     /// The hexadecimal SHA-256 of the key, without a salt.
     #[serde(default)]
     pub sha256: Option<String>,
     #[serde(default)]
     pub roles: Vec<String>,
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 316224000))]
     pub ttl_s: Option<u64>,
 }
@@ -64,6 +64,10 @@ pub struct ImportedApiKey {
 #[serde(deny_unknown_fields)]
 pub struct ApiKeyImportRequest {
     pub keys: Vec<ImportedApiKey>,
+}
+
+impl ApiKeyImportRequest {
+    pub const MAX_KEYS: usize = 100_000;
 }
 
 /// Response of `POST /v1/fleets/{fleet}/api-key-imports`.

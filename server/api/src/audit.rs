@@ -37,6 +37,34 @@ pub struct AuditRecord {
     /// The changes that went into service in `fleet` at this time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub served_changes: Vec<ServedChange>,
+    /// What the action `apply` has changed, as far as the caller may see it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub edits: Vec<AuditedEdit>,
+}
+
+/// One of several edits that took effect together, with the fields that its own record would have.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct AuditedEdit {
+    pub action: String,
+    pub subject: String,
+    pub fleet: Option<String>,
+    pub team: Option<String>,
+    pub before: Option<String>,
+    pub after: Option<String>,
+}
+
+impl std::fmt::Display for AuditedEdit {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} {}", self.action, self.subject)?;
+        if let Some(fleet) = self.fleet.as_ref().filter(|fleet| **fleet != self.subject) {
+            write!(f, " in {fleet}")?;
+        }
+        match &self.after {
+            Some(after) => write!(f, ": {after}"),
+            None => Ok(()),
+        }
+    }
 }
 
 /// Who did it, and from where.

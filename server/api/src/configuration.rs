@@ -250,6 +250,7 @@ pub enum ChangeKind {
 /// Body of `POST /v1/fleets/{fleet}/rollback`: publishes the content of version `to` as a new version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
 pub struct RollbackRequest {
     #[cfg_attr(feature = "openapi", schema(maximum = 9007199254740991_u64))]
     pub to: u64,

@@ -78,6 +78,8 @@ pub enum EventKind {
     TeamPublicationFailed,
     TeamPublicationReverted,
     ChangeAdvanced,
+    /// A resource was set or removed, and no other kind reports that.
+    ResourceChanged,
     /// Written by a newer manager; `message` still says what happened.
     #[serde(other)]
     Other,

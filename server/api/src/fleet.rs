@@ -47,6 +47,15 @@ pub struct Fleet {
     pub live_nodes: Option<LiveNodeCounts>,
 }
 
+/// Body of `PUT /v1/fleets/{fleet}`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(default, deny_unknown_fields)]
+pub struct FleetSpec {
+    /// The engine that documents are checked for until the fleet has nodes. Without it, the declared one stays.
+    pub gateway: Option<GatewayKind>,
+}
+
 /// Counts of a fleet's nodes that are active or unreachable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]

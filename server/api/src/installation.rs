@@ -147,7 +147,7 @@ pub struct ResourceChange {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct InstallationChanges {
     pub changes: Vec<ResourceChange>,
-    /// The resources that the file lacks, and that stay because `prune` is not set.
+    /// The resources that the file lacks, and that stay because `prune` is not set. They are drift too.
     pub unlisted: Vec<String>,
     /// The secrets that were not compared, because the request has no values for them, or its
     /// caller is no admin.
@@ -155,4 +155,7 @@ pub struct InstallationChanges {
     /// What the changes remove, and what depends on that. Applying them then needs `X-Confirm-Removal`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub consequences: Vec<String>,
+    /// Identifies `changes`, except for the values of secrets. Pass it to apply only these.
+    #[serde(default)]
+    pub digest: String,
 }

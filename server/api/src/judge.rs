@@ -29,7 +29,7 @@ pub struct JudgeSettings {
     #[cfg_attr(feature = "openapi", schema(minimum = 1))]
     pub min_requests: Option<u32>,
     /// The time after a switch that does not count for latency. Default: a third of the window, at most 30.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "crate::seconds::optional")]
     #[cfg_attr(feature = "openapi", schema(maximum = 86400))]
     pub warm_up_s: Option<u64>,
     /// Endpoints that are never judged: `/health`, `GET /reports`, `/admin/*`.

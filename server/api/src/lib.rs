@@ -37,6 +37,7 @@ mod request_sample;
 mod restore;
 mod rights;
 mod rollout;
+mod seconds;
 mod secret;
 mod session;
 mod sign_in;
@@ -56,7 +57,8 @@ pub use access::{
     NewApiKey, NewRevocation, Revocation, RevocationList, RevocationRequest,
 };
 pub use audit::{
-    AuditActor, AuditFeed, AuditGap, AuditList, AuditRecord, AuditVerification, ServedChange,
+    AuditActor, AuditFeed, AuditGap, AuditList, AuditRecord, AuditVerification, AuditedEdit,
+    ServedChange,
 };
 pub use budget::{Budget, BudgetConfirmation, BudgetPlan, BudgetResource};
 pub use bundle_files::{FileCheck, FileCheckRequest};
@@ -75,7 +77,7 @@ pub use endpoint::{
 };
 pub use event::{Event, EventKind, EventList};
 pub use feature_level::{FeatureLevel, FeatureLevelRaised, ManagerFeatureLevel};
-pub use fleet::{Fleet, FleetList, LiveNode, LiveNodeCounts};
+pub use fleet::{Fleet, FleetList, FleetSpec, LiveNode, LiveNodeCounts};
 pub use format::{
     ConfigurationFormat, FormFeature, FormField, FormatKey, FormatNamespace, FormatSection,
 };

@@ -22,7 +22,7 @@ pub struct RolloutPolicy {
     #[serde(default)]
     pub max_unavailable: Option<String>,
     /// How long new nodes are compared with old ones after each step. Default: 300 with a canary or batches, else 0.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "crate::seconds::optional")]
     #[cfg_attr(feature = "openapi", schema(maximum = 86400))]
     pub verify_s: Option<u64>,
     /// Default: `roll_back`.
@@ -32,7 +32,7 @@ pub struct RolloutPolicy {
     #[serde(default)]
     pub approval: Option<bool>,
     /// How long a node may take to prepare, and to switch. Default: 120.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "crate::seconds::optional")]
     #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 86400))]
     pub node_deadline_s: Option<u64>,
     /// Default: `wait`.
@@ -147,6 +147,7 @@ pub struct Freeze {
 /// Body of `PUT /v1/fleets/{fleet}/freeze`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
 pub struct FreezeRequest {
     /// Shown to whoever is refused.
     #[serde(default)]

@@ -23,7 +23,10 @@ pub struct PromotionRule {
     #[cfg_attr(feature = "openapi", schema(pattern = "^[a-z][a-z0-9-]{0,62}$"))]
     pub from: String,
     /// For how many seconds, at most 30 days.
-    #[serde(default = "PromotionRule::default_min_served_s")]
+    #[serde(
+        default = "PromotionRule::default_min_served_s",
+        deserialize_with = "crate::seconds::required"
+    )]
     pub min_served_s: u64,
     /// Whether passed specs count instead of the judge, for a fleet with too few requests.
     #[serde(default)]

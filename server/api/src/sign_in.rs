@@ -103,7 +103,7 @@ pub struct SignInRuleRequest {
     #[cfg_attr(feature = "openapi", schema(min_items = 1))]
     pub fleets: Vec<String>,
     /// The token's lifetime. Default: 43200 for people, 900 for workloads.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "crate::seconds::optional")]
     #[cfg_attr(feature = "openapi", schema(minimum = 10, maximum = 86400))]
     pub ttl_s: Option<u64>,
 }

@@ -304,7 +304,8 @@ fn format_record(record: &api::AuditRecord) -> String {
     let after = record.after.as_ref();
     let after = after.map_or(String::new(), |it| format!(": {it}"));
     let (action, subject) = (&record.action, &record.subject);
-    format!("{time}  {index}  {actor}  {action} {subject}{after}").replace(['\n', '\r'], " ")
+    let edits = String::from_iter(record.edits.iter().map(|edit| format!("; {edit}")));
+    format!("{time}  {index}  {actor}  {action} {subject}{after}{edits}").replace(['\n', '\r'], " ")
 }
 
 fn table(list: &api::AuditList) -> String {
@@ -324,6 +325,19 @@ fn table(list: &api::AuditList) -> String {
             text(&record.after),
             text(&record.actor.address),
         ]);
+        for edit in &record.edits {
+            table.add_row([
+                String::new(),
+                String::new(),
+                String::new(),
+                edit.action.clone(),
+                text(&edit.fleet),
+                edit.subject.clone(),
+                text(&edit.before),
+                text(&edit.after),
+                String::new(),
+            ]);
+        }
     }
     format!("{table}\n{} of {} records", list.records.len(), list.total)
 }

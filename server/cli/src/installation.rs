@@ -12,13 +12,14 @@ use krakend_api as api;
 use serde_json::Value;
 
 use super::{
+    api_path::with_query,
     client::{ApiClient, ApiRequest},
     output::{EXIT_DRIFT, ExitCodeError, OutputFormat, write_to},
     removal::RemovalConfirmation,
 };
 use changes::{Tense, format_changes};
 
-/// Each change is a write of its own, and a file may have thousands.
+/// A file may have thousands of changes, which are separate writes below feature level 15.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(clap::Args)]
@@ -48,6 +49,12 @@ pub struct InstallationFileArgs {
 pub struct ApplyArgs {
     #[command(flatten)]
     files: InstallationFileArgs,
+    /// Change nothing unless the changes are those of the `diff` that printed this digest
+    #[arg(long, value_name = "DIGEST", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    digest: Option<String>,
+    /// Reason for the changes, for the audit trail
+    #[arg(short, long, value_name = "TEXT")]
+    message: Option<String>,
     #[command(flatten)]
     confirmation: RemovalConfirmation,
 }
@@ -72,15 +79,15 @@ impl InstallationFileArgs {
     pub async fn diff(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         let request = ApiRequest {
             read_only: true,
-            ..self.request(
-                "/v1/installation/diff",
+            ..ApiRequest::post(
+                format!("/v1/installation/diff?prune={}", self.prune),
                 &serde_json::to_value(self.load()?)?,
             )
         };
         let changes: api::InstallationChanges =
             serde_json::from_slice(&client.request(request).await?)?;
         output.print(&changes, |changes| format_changes(changes, Tense::Planned))?;
-        if changes.changes.is_empty() {
+        if changes.changes.is_empty() && changes.unlisted.is_empty() {
             return Ok(());
         }
         Err(ExitCodeError::with_code(EXIT_DRIFT, ""))
@@ -99,10 +106,6 @@ impl InstallationFileArgs {
         }
         merge::load(&paths, &|name| std::env::var(name).ok())
     }
-
-    fn request(&self, path: &str, installation: &Value) -> ApiRequest {
-        ApiRequest::post(format!("{path}?prune={}", self.prune), installation)
-    }
 }
 
 impl ApplyArgs {
@@ -110,10 +113,16 @@ impl ApplyArgs {
         let mut installation = self.files.load()?;
         file::ensure_resolved(&mut installation)?;
         let installation = serde_json::to_value(installation)?;
+        let query = [
+            ("prune", Some(self.files.prune.to_string())),
+            ("digest", self.digest),
+            ("message", self.message),
+        ];
+        let path = with_query("/v1/installation", &query);
         let request = || ApiRequest {
             method: Method::PUT,
             timeout: APPLY_TIMEOUT,
-            ..self.files.request("/v1/installation", &installation)
+            ..ApiRequest::post(&path, &installation)
         };
         let response = self.confirmation.send(client, request).await?;
         let changes: api::InstallationChanges = serde_json::from_slice(&response)?;

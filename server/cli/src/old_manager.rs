@@ -21,6 +21,12 @@ pub async fn explain(client: &ApiClient, mut error: anyhow::Error) -> anyhow::Er
     error
 }
 
+/// Whether the manager has the release before this program's.
+pub async fn is_previous_release(client: &ApiClient) -> bool {
+    let version = manager_version(client).await;
+    version.is_some_and(|version| is_older(&version, OWN_VERSION))
+}
+
 async fn manager_version(client: &ApiClient) -> Option<String> {
     let request = ApiRequest {
         path: "/v1/openapi.json".into(),

@@ -8,13 +8,17 @@ pub mod judge_flags;
 pub mod lookup;
 mod promotion;
 
+use anyhow::Context as _;
+use http::{Method, StatusCode};
 use krakend_api as api;
 
 use super::{
     api_path::fleet_path,
-    client::{ApiClient, delete},
+    client::{ApiClient, ApiRequest, delete},
+    old_manager,
     output::{EXIT_USAGE, ExitCodeError, OutputFormat},
     resource_update::update,
+    response_error::has_status,
 };
 pub use checks::ExternalCheckCommand;
 pub use enforcement::{EnforcementFlags, set_enforcement};
@@ -68,40 +72,40 @@ impl FleetPolicyArgs {
     }
 
     pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
-        let (fleet, flags) = (self.fleet.as_str(), &self.flags);
         self.check_usage()?;
-        self.promotion.store(client, fleet).await?;
-        let path = fleet_path(fleet, "/policy");
-        let mut fleet_policy = match self.preset {
-            None if flags.is_empty() => fetch(client, fleet).await?,
-            Some(PolicyPreset::Default) => {
-                delete(client, &path).await?;
-                fetch(client, fleet).await?
-            }
-            _ => {
-                let default_policy = fetch(client, fleet).await?.default_policy;
-                let change = |stored: Option<api::FleetPolicy>| {
-                    let stored = stored.and_then(|stored| stored.policy);
-                    Ok(self.apply_to(stored, default_policy.clone()))
-                };
-                serde_json::from_slice(&update(client, &path, change).await?)?
-            }
-        };
-        let current = fleet_policy.judge.clone().unwrap_or_default();
-        let resets_judge = self.replace || self.is_reset();
-        let change = |stored: Option<api::JudgeSettings>| {
-            let base = if resets_judge {
-                api::JudgeSettings::default()
-            } else {
-                stored.unwrap_or_else(|| current.clone())
+        let mut policy = fetch(client, &self.fleet).await?;
+        if self.changed_fleet().is_some() {
+            let path = fleet_path(&self.fleet, "/policy");
+            let change =
+                |stored: Option<_>| self.change(stored.context("the fleet has been removed")?);
+            policy = match update(client, &path, change).await {
+                Ok(body) => serde_json::from_slice(&body)?,
+                Err(error)
+                    if has_status(&error, StatusCode::BAD_REQUEST)
+                        && old_manager::is_previous_release(client).await =>
+                {
+                    store_separately(client, &path, &policy, &self.change(policy.clone())?).await?;
+                    fetch(client, &self.fleet).await?
+                }
+                Err(error) => return Err(error),
             };
-            anyhow::Ok(self.judge.apply_to(base))
-        };
-        if change(None)? != current {
-            update(client, &fleet_path(fleet, "/policy/judge"), change).await?;
-            fleet_policy = fetch(client, fleet).await?;
         }
-        output.print(&fleet_policy, format_policy)
+        output.print(&policy, format_policy)
+    }
+
+    /// Applies the preset and the flags to the policy, the judge and the promotion rule.
+    fn change(&self, mut stored: api::FleetPolicy) -> anyhow::Result<api::FleetPolicy> {
+        stored.policy = match self.preset {
+            None if self.flags.is_empty() => stored.policy,
+            Some(PolicyPreset::Default) => None,
+            _ => Some(self.apply_to(stored.policy, stored.default_policy.clone())),
+        };
+        if self.replace || self.is_reset() {
+            stored.judge = None;
+        }
+        stored.judge = Some(self.judge.apply_to(stored.judge.unwrap_or_default()));
+        stored.promotion = self.promotion.apply_to(stored.promotion)?;
+        Ok(stored)
     }
 
     /// Whether the preset replaces all settings, including the judge's.
@@ -150,6 +154,35 @@ impl FleetPolicyArgs {
         }
         self.flags.apply_to(base)
     }
+}
+
+/// A manager of release 0.4.0 takes one part at a time. The promotion rule goes last, so that an
+/// invalid policy does not leave the fleet without it.
+async fn store_separately(
+    client: &ApiClient,
+    path: &str,
+    before: &api::FleetPolicy,
+    after: &api::FleetPolicy,
+) -> anyhow::Result<()> {
+    let before = serde_json::to_value(before)?;
+    let after = serde_json::to_value(after)?;
+    for (field, suffix) in [
+        ("policy", ""),
+        ("judge", "/judge"),
+        ("promotion", "/promotion"),
+    ] {
+        let path = format!("{path}{suffix}");
+        match &after[field] {
+            part if *part == before[field] => {}
+            serde_json::Value::Null => delete(client, &path).await?,
+            part => {
+                let mut request = ApiRequest::post(path, part);
+                request.method = Method::PUT;
+                client.request(request).await?;
+            }
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

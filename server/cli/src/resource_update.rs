@@ -4,7 +4,7 @@
 use anyhow::Context;
 use http::{Method, StatusCode, header::ETAG};
 use http_body_util::BodyExt;
-use krakend_api as api;
+
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
@@ -16,28 +16,6 @@ use crate::{
 /// Each conflict means that another writer has succeeded, so a few attempts suffice.
 const MAX_ATTEMPTS: u32 = 5;
 
-/// The response to a GET of a resource.
-pub trait Resource: DeserializeOwned {
-    fn exists(&self) -> bool {
-        true
-    }
-}
-
-impl Resource for api::Destination {}
-impl Resource for api::Enforcement {}
-impl Resource for api::ExternalCheck {}
-impl Resource for api::FleetVariables {}
-impl Resource for api::PromotionRule {}
-impl Resource for api::JudgeSettings {}
-impl Resource for api::Objective {}
-impl Resource for api::Team {}
-
-impl Resource for api::FleetPolicy {
-    fn exists(&self) -> bool {
-        self.policy.is_some()
-    }
-}
-
 pub struct StoredResource<T> {
     pub value: Option<T>,
     /// The header that lets a write pass only while the resource is unchanged.
@@ -45,7 +23,7 @@ pub struct StoredResource<T> {
 }
 
 /// Replaces the resource at `path` with what `change` makes of it, and returns the response's body.
-pub async fn update<T: Resource, B: Serialize>(
+pub async fn update<T: DeserializeOwned, B: Serialize>(
     client: &ApiClient,
     path: &str,
     change: impl Fn(Option<T>) -> anyhow::Result<B>,
@@ -61,7 +39,7 @@ pub enum HiddenSettings {
 }
 
 /// Like [`update`], for a resource with hidden settings.
-pub async fn update_with<T: Resource, B: Serialize>(
+pub async fn update_with<T: DeserializeOwned, B: Serialize>(
     client: &ApiClient,
     path: &str,
     hidden: HiddenSettings,
@@ -71,7 +49,7 @@ pub async fn update_with<T: Resource, B: Serialize>(
 }
 
 /// Like [`update`], for a change that can remove a part of the resource.
-pub async fn update_confirmed<T: Resource, B: Serialize>(
+pub async fn update_confirmed<T: DeserializeOwned, B: Serialize>(
     client: &ApiClient,
     path: &str,
     confirmation: RemovalConfirmation,
@@ -80,7 +58,7 @@ pub async fn update_confirmed<T: Resource, B: Serialize>(
     replace(client, path, HiddenSettings::Reset, confirmation, change).await
 }
 
-async fn replace<T: Resource, B: Serialize>(
+async fn replace<T: DeserializeOwned, B: Serialize>(
     client: &ApiClient,
     path: &str,
     hidden: HiddenSettings,
@@ -111,7 +89,7 @@ async fn replace<T: Resource, B: Serialize>(
     }
 }
 
-pub async fn read<T: Resource>(
+pub async fn read<T: DeserializeOwned>(
     client: &ApiClient,
     path: &str,
 ) -> anyhow::Result<StoredResource<T>> {
@@ -140,9 +118,7 @@ pub async fn read<T: Resource>(
     let value = read_body
         .await
         .with_context(|| format!("reading {path} failed, so nothing was changed"))?;
-    if !value.exists() {
-        return Ok(absent);
-    }
+
     Ok(StoredResource {
         value: Some(value),
         precondition,
@@ -156,6 +132,7 @@ fn has_kind(error: &anyhow::Error, kind: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use krakend_api as api;
     use serde_json::json;
 
     use super::*;

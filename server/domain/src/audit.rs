@@ -32,6 +32,20 @@ pub struct AuditRecord {
     pub teams: Vec<String>,
     /// The changes that went into service with this log entry.
     pub served: Vec<ServedChange>,
+    /// What the action `apply` has changed.
+    #[serde(default, with = "crate::table::added_field")]
+    pub edits: Vec<AuditedEdit>,
+}
+
+/// One edit of a batch, with the fields that its own record would have.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuditedEdit {
+    pub action: String,
+    pub subject: String,
+    pub fleet: Option<FleetName>,
+    pub team: Option<String>,
+    pub before: Option<String>,
+    pub after: Option<String>,
 }
 
 /// A change at the moment at which its fleet began to serve it.
@@ -78,6 +92,7 @@ impl Format for AuditRecord {
             hash: old.hash,
             teams: Vec::new(),
             served: Vec::new(),
+            edits: Vec::new(),
         }
     }
 
@@ -162,7 +177,7 @@ pub struct AuditChainError {
 /// The fields that a record's hash covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AuditHashFormat {
-    /// All but `teams` and `served`.
+    /// All but `teams`, `served` and `edits`.
     Legacy,
     Complete,
 }
@@ -224,6 +239,15 @@ impl AuditRecord {
                 append(change.team.as_deref());
                 append(change.version.map(|number| number.to_string()).as_deref());
                 append(change.commit.as_deref());
+            }
+            append(Some(&self.edits.len().to_string()));
+            for edit in &self.edits {
+                append(Some(&edit.action));
+                append(Some(&edit.subject));
+                append(edit.fleet.as_ref().map(FleetName::as_str));
+                append(edit.team.as_deref());
+                append(edit.before.as_deref());
+                append(edit.after.as_deref());
             }
         }
         Digest(Sha256::digest(chain).into())

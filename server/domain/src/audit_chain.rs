@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::audit::AuditHashFormat;
-use crate::table::{Cell, Store, Table, ValueError, Versioned};
+use crate::table::{Cell, Extensible, Store, Table, ValueError, Versioned};
 use crate::{AuditActor, AuditAnchor, AuditChainError, AuditRecord, Digest, FleetName, Millis};
 
 /// A kind of audit record. Records of one kind never displace those of another. Append variants at
@@ -55,7 +55,7 @@ pub struct ObservedRequest {
 /// The retained records of one trail, by log index.
 #[derive(Clone, Debug, Default)]
 pub struct AuditChain {
-    pub(crate) records: Table<u64, Arc<AuditRecord>, Versioned>,
+    pub(crate) records: Table<u64, Arc<AuditRecord>, Extensible<Versioned>>,
     pub(crate) anchor: Cell<AuditAnchor>,
 }
 

@@ -442,4 +442,10 @@ pub enum Command {
         command: Box<crate::CatalogCommand>,
     },
     RecordCaSuccession(Box<crate::CaSuccession>),
+    /// Sets and removes any number of resources, all or nothing.
+    Apply(#[serde(with = "crate::table::extensible")] Box<crate::EditBatch>),
+    /// Runs the command that this upload holds, which is too large for a log entry.
+    Staged {
+        upload: Uuid,
+    },
 }

@@ -110,4 +110,6 @@ pub enum EventKind {
     TeamPublicationReverted,
     /// A change of the platform began or ceased to wait.
     ChangeAdvanced,
+    /// A resource was set or removed, and no other kind reports that.
+    ResourceChanged,
 }

@@ -11,7 +11,6 @@ use crate::{
     TeamMemberships, TokenId, TokenRecord, TokenRole, TokenScope,
 };
 
-use crate::table::Format;
 pub use formats::{SignInProviderV1, SignInRuleV1};
 
 /// A token remembers this many of the tokens that it descends from.
@@ -329,28 +328,6 @@ impl IdentityCommand {
             grants,
             identity,
             admitted_by,
-        }
-    }
-
-    pub fn set_provider(name: &str, provider: Option<SignInProvider>) -> Self {
-        let name = name.into();
-        match provider {
-            Some(provider) if !provider.fits_previous() => Self::SetProviderV2 { name, provider },
-            provider => Self::SetProvider {
-                name,
-                provider: provider.as_ref().map(Format::downgrade),
-            },
-        }
-    }
-
-    pub fn set_rule(name: &str, rule: Option<SignInRule>) -> Self {
-        let name = name.into();
-        match rule {
-            Some(rule) if !rule.fits_previous() => Self::SetRuleV2 { name, rule },
-            rule => Self::SetRule {
-                name,
-                rule: rule.as_ref().map(Format::downgrade),
-            },
         }
     }
 }

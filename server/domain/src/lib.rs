@@ -15,6 +15,7 @@ mod change;
 mod clock;
 mod command;
 mod contact_loss;
+mod edit;
 mod event;
 mod grant;
 mod idempotency;
@@ -66,7 +67,7 @@ pub use alerting::{
     RecoveryLevel,
 };
 pub use audit::{
-    AuditActor, AuditAnchor, AuditChainError, AuditChannel, AuditRecord, ServedChange,
+    AuditActor, AuditAnchor, AuditChainError, AuditChannel, AuditRecord, AuditedEdit, ServedChange,
 };
 pub use audit_chain::{AuditChain, AuditTrail, ObservedRequest};
 pub use backup::{BackupReport, BackupStatus, FailedBackup, SavedBackup};
@@ -92,6 +93,7 @@ pub use command::{
     Command, LogEntry, ManagerRecord, NodeRegistration, RolloutRetry, VersionPublication,
 };
 pub use contact_loss::ContactLossRules;
+pub use edit::{Edit, EditBatch, ReleasedEdit};
 pub use event::{ClusterEvent, EventKind};
 pub use grant::{Grant, GrantKind, GrantSet, SingleRole};
 pub use idempotency::IdempotencyRecord;
@@ -147,7 +149,7 @@ pub use promotion::{
     FleetVariables, PromotionCommand, PromotionRule, SourceDocument, SourceRecord, SourceRollback,
     UnprovenSource, Verification,
 };
-pub use resource::ResourceKey;
+pub use resource::{Precondition, ResourceKey};
 pub use restore_review::{RestoreReview, RevertedNode};
 pub use rollout::{
     BackendReplacement, BatchMember, BatchSizes, CanarySelector, ChangeImpact, CheckCredential,

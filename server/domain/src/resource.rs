@@ -5,9 +5,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::table::Format;
-use crate::table::encode;
-use crate::{ClusterState, CommandError, Digest, FleetName};
+use crate::table::{Codec, Extensible, Versioned, extensible::encode};
+use crate::{ClusterState, Command, CommandError, Digest, FleetName};
 
 /// A resource that can be read and replaced as a whole. Append variants at the end: the position is
 /// the wire format.
@@ -35,6 +34,73 @@ pub enum ResourceKey {
     RuleCombination,
     PromotionRule(FleetName),
     Variables(FleetName),
+    /// All of [`ClusterState::resources`] together.
+    Installation,
+}
+
+impl ResourceKey {
+    pub fn fleet(&self) -> Option<&FleetName> {
+        match self {
+            Self::Fleet(fleet)
+            | Self::Policy(fleet)
+            | Self::Judge(fleet)
+            | Self::Check(fleet, _)
+            | Self::Enforcement(fleet)
+            | Self::Freeze(fleet)
+            | Self::Objective(fleet, _)
+            | Self::Team(fleet, _)
+            | Self::Composition(fleet)
+            | Self::TeamEndpoints(fleet, _)
+            | Self::Declarations(fleet)
+            | Self::PromotionRule(fleet)
+            | Self::Variables(fleet) => Some(fleet),
+            _ => None,
+        }
+    }
+
+    /// The name that tells the resource from others of its kind and fleet.
+    pub fn name(&self) -> Option<&str> {
+        match self {
+            Self::Check(_, name)
+            | Self::Objective(_, name)
+            | Self::Team(_, name)
+            | Self::TeamEndpoints(_, name)
+            | Self::Destination(name)
+            | Self::SignInProvider(name)
+            | Self::SignInRule(name) => Some(name),
+            _ => None,
+        }
+    }
+}
+
+/// The revision that a write needs a resource to have. `None` means that it must not exist.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Precondition {
+    pub resource: ResourceKey,
+    pub revision: Option<Digest>,
+}
+
+impl Precondition {
+    /// Holds while the resource is as it is in `state`.
+    pub fn unchanged(state: &ClusterState, resource: ResourceKey) -> Self {
+        Self {
+            revision: state.revision(&resource),
+            resource,
+        }
+    }
+
+    /// Holds while the fleet has the teams and the serving version that it has in `state`.
+    pub fn same_composition(state: &ClusterState, fleet: &FleetName) -> Self {
+        Self::unchanged(state, ResourceKey::Composition(fleet.clone()))
+    }
+
+    pub fn wrap(self, command: Command) -> Command {
+        Command::Conditional {
+            resource: self.resource,
+            revision: self.revision,
+            command: Box::new(command),
+        }
+    }
 }
 
 impl fmt::Display for ResourceKey {
@@ -60,6 +126,7 @@ impl fmt::Display for ResourceKey {
             Self::Composition(fleet) => write!(f, "serving version of fleet {fleet}"),
             Self::TeamEndpoints(_, name) => write!(f, "list of endpoints of team {name}"),
             Self::License => f.write_str("licence"),
+            Self::Installation => f.write_str("installation"),
         }
     }
 }
@@ -98,8 +165,12 @@ impl ClusterState {
             }
             ResourceKey::Objective(fleet, name) => encode(self.objective(fleet, name)?),
             ResourceKey::Silence(id) => encode(self.label_silences.get(id)?),
-            ResourceKey::SignInProvider(name) => self.sign_in_provider(name)?.encode(level),
-            ResourceKey::SignInRule(name) => self.sign_in_rule(name)?.encode(level),
+            ResourceKey::SignInProvider(name) => {
+                Extensible::<Versioned>::encode(self.sign_in_provider(name)?, level)?
+            }
+            ResourceKey::SignInRule(name) => {
+                Extensible::<Versioned>::encode(self.sign_in_rule(name)?, level)?
+            }
             ResourceKey::RuleCombination => encode(&*self.rule_combination),
             ResourceKey::Team(fleet, name) => encode(self.team(fleet, name)?),
             ResourceKey::Composition(fleet) => {
@@ -115,8 +186,56 @@ impl ClusterState {
                 ))
             }
             ResourceKey::License => encode(&self.license()?.token),
+            ResourceKey::Installation => {
+                let resources = self.resources().into_iter();
+                encode(&Vec::from_iter(
+                    resources.map(|resource| Precondition::unchanged(self, resource)),
+                ))
+            }
         };
         Some(Digest(Sha256::digest(encoded).into()))
+    }
+
+    /// The resources that operators have set, or may have. A fleet comes before its own.
+    pub fn resources(&self) -> Vec<ResourceKey> {
+        use ResourceKey as Key;
+        let mut keys = Vec::new();
+        for fleet in self.fleets.keys() {
+            let settings = [
+                Key::Fleet,
+                Key::Policy,
+                Key::Judge,
+                Key::Variables,
+                Key::Enforcement,
+                Key::Freeze,
+                Key::PromotionRule,
+            ];
+            keys.extend(settings.map(|key| key(fleet.clone())));
+            let checks = self.fleet_judge(fleet).checks.keys();
+            keys.extend(checks.map(|name| Key::Check(fleet.clone(), name.clone())));
+        }
+        keys.extend(
+            self.objectives
+                .keys()
+                .cloned()
+                .map(|(fleet, name)| Key::Objective(fleet, name)),
+        );
+        keys.extend(
+            self.teams
+                .keys()
+                .cloned()
+                .map(|(fleet, name)| Key::Team(fleet, name)),
+        );
+        keys.extend(self.destinations.keys().cloned().map(Key::Destination));
+        keys.extend(
+            self.sign_in_providers
+                .keys()
+                .cloned()
+                .map(Key::SignInProvider),
+        );
+        keys.extend(self.sign_in_rules.keys().cloned().map(Key::SignInRule));
+        keys.push(Key::RuleCombination);
+        keys
     }
 
     /// Whether the fleet has API keys or revocations that are in force.

@@ -34,6 +34,7 @@ fn sources(folder: &str) -> Vec<(PathBuf, String)> {
 const LAYERS: [&[&str]; 8] = [
     &[
         "server/config/routing",
+        "server/support/format",
         "server/support/forwarded",
         "server/support/usage",
     ],
@@ -46,7 +47,6 @@ const LAYERS: [&[&str]; 8] = [
         "server/config/template",
         "server/support/allocator",
         "server/support/backup",
-        "server/support/format",
         "server/support/log",
         "server/support/settings",
         "server/support/system",

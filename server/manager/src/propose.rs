@@ -7,8 +7,6 @@ use krakend_domain::{Command, CommandOutput, UploadChunk};
 use krakend_raft::{AppliedProposal, GroupHandle, ProposeError};
 use uuid::Uuid;
 
-pub use krakend_publishing::Precondition;
-
 pub const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Proposes with the usual deadline.

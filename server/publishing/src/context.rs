@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use krakend_domain::{
-    ClusterState, Command, CommandOutput, Digest, FleetName, Millis, ResourceKey, Submitter,
+    ClusterState, Command, CommandOutput, FleetName, Millis, Precondition, Submitter,
 };
 use krakend_gateway::KrakendCheckResult;
 use uuid::Uuid;
@@ -61,30 +61,4 @@ pub trait PublishContext: AdmissionContext {
         precondition: Option<Precondition>,
         command: Command,
     ) -> Result<Self::Write, PublishError<Self::Error>>;
-}
-
-/// The revision that a write needs a resource to have. `None` means that it must not exist.
-#[derive(Clone)]
-pub struct Precondition {
-    pub resource: ResourceKey,
-    pub revision: Option<Digest>,
-}
-
-impl Precondition {
-    /// Holds while the fleet has the teams and the serving version that it has in `state`.
-    pub fn same_composition(state: &ClusterState, fleet: &FleetName) -> Self {
-        let resource = ResourceKey::Composition(fleet.clone());
-        Self {
-            revision: state.revision(&resource),
-            resource,
-        }
-    }
-
-    pub fn wrap(self, command: Command) -> Command {
-        Command::Conditional {
-            resource: self.resource,
-            revision: self.revision,
-            command: Box::new(command),
-        }
-    }
 }

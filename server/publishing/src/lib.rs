@@ -43,7 +43,7 @@ pub mod variables;
 pub use admission::running_nodes;
 pub use capabilities::required_capabilities;
 pub use composition::{ComposeError, FleetComposer, pending_endpoints};
-pub use context::{AdmissionContext, Precondition, PublishContext};
+pub use context::{AdmissionContext, PublishContext};
 pub use edition::unenforced_on_community_edition;
 pub use engine_change::admit_change_to_krakend;
 pub use error::{AdmissionError, PublishError};

@@ -3,14 +3,15 @@
 use bytes::Bytes;
 use krakend_domain::{
     ChangeContent, ChangeRequest, ClusterState, CommandError, ContentDigests, Decision, Digest,
-    FleetName, JudgeSettings, Owner, Proposal, Repetition, ResourceKey, RolloutPolicy,
+    FleetName, JudgeSettings, Owner, Precondition, Proposal, Repetition, ResourceKey,
+    RolloutPolicy,
 };
 use krakend_gateway::{ConfigReport, Finding, FindingSeverity};
 use krakend_teams::scope_declarations;
 
 use crate::{
-    AdmissionContext, AdmissionError, ComposeError, FleetComposer, Precondition, PublishContext,
-    PublishError, TeamDraft, UndeclaredLosses,
+    AdmissionContext, AdmissionError, ComposeError, FleetComposer, PublishContext, PublishError,
+    TeamDraft, UndeclaredLosses,
     diff::Consequence,
     document::{DocumentError, LARGE_DOCUMENT_BYTES},
     edit::admit_edit,

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use krakend_domain::{
-    Change, ChangeCommand, ChangeId, ChangeKind, ChangeRequest, Owner, QueueStep,
+    Change, ChangeCommand, ChangeId, ChangeKind, ChangeRequest, Owner, Precondition, QueueStep,
 };
 
 use crate::{
-    ComposeError, FleetComposer, Precondition, PublishContext, PublishError,
+    ComposeError, FleetComposer, PublishContext, PublishError,
     admission::admit,
     composition::check_size,
     losses, pending_endpoints,

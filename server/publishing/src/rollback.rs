@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use krakend_domain::{
     ChangeContent, ChangeKind, ChangeRequest, ComposedVersion, ContentDigests, Digest, FleetName,
-    Owner, UndoTarget, VersionPublication,
+    Owner, Precondition, UndoTarget, VersionPublication,
 };
 use krakend_gateway::{ConfigReport, Finding, FindingSeverity};
 use krakend_teams::Composition;
 
 use crate::{
-    AdmissionContext, AdmissionError, FleetComposer, Precondition, PublishContext, PublishError,
+    AdmissionContext, AdmissionError, FleetComposer, PublishContext, PublishError,
     certificates::warn_of_invalid_certificates,
     document::{digest_of, raw_document},
     require_fleet,

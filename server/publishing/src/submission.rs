@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use krakend_domain::{
     ChangeCommand, ChangeContent, ChangeEffect, ChangeReceipt, ChangeRequest, ClusterState,
-    CommandError, CommandOutput, ComposedVersion, Decision, Digest, FleetName, Proposal,
-    UploadChunk, VersionPublication,
+    CommandError, CommandOutput, ComposedVersion, Decision, Digest, FleetName, Precondition,
+    Proposal, UploadChunk, VersionPublication,
 };
 use krakend_gateway::ConfigReport;
 use uuid::Uuid;
 
-use crate::{AdmissionContext, Precondition, PublishContext, PublishError, document};
+use crate::{AdmissionContext, PublishContext, PublishError, document};
 
 const MAX_COMPOSITION_ATTEMPTS: u32 = 10;
 const UNCHANGED: ChangeReceipt = ChangeReceipt {

@@ -126,7 +126,8 @@ fn matches_filter(row: &ActivityLogRow, filter: &ActivityLogFilter) -> bool {
             // Search these fields too, to match the managers' server-side search.
             let texts = [&r.actor.address, &r.before, &r.after].map(|t| t.as_deref());
             let texts = texts.map(Option::unwrap_or_default).join(" ");
-            format!("{} {} {texts}", r.action, r.request)
+            let edits = Vec::from_iter(r.edits.iter().map(ToString::to_string)).join(" ");
+            format!("{} {} {texts} {edits}", r.action, r.request)
         });
         let all = format!("{} {} {}", row.text, row.actor, record.unwrap_or_default());
         all.to_lowercase().contains(&filter.text)
@@ -189,6 +190,7 @@ fn describe_record(record: &AuditRecord) -> String {
         "omit-records" => "left out",
         "set-enforcement" => "set the enforcement of",
         "write" => return format!("{actor} changed something"),
+        "apply" => "applied",
         "rollback" => "rolled back, as",
         "transfer-leadership" => "gave the lead to",
         "set-log-level" => "set the log level of",
@@ -273,7 +275,7 @@ fn action_category(action: &str) -> &'static str {
         {
             "token"
         }
-        _ if has(&["publish", "rollback", "fleet", "adopt", "diff"]) => "configuration",
+        _ if has(&["publish", "rollback", "fleet", "adopt", "diff", "apply"]) => "configuration",
         _ if has(&[
             "rollout",
             "policy",
@@ -329,6 +331,7 @@ pub fn kind(kind: EventKind) -> &'static str {
         | EventKind::RolloutRolledBack
         | EventKind::RolloutCompleted
         | EventKind::PolicyChanged
+        | EventKind::ResourceChanged
         | EventKind::FleetFrozen
         | EventKind::FleetUnfrozen
         | EventKind::FleetCreated

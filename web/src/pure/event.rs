@@ -6,7 +6,7 @@ use super::chart::{AnnotationKind, ChartAnnotation};
 use super::clock;
 
 /// Names of the messages on the event stream that carry an [`Event`].
-pub const STREAM_KINDS: [&str; 72] = [
+pub const STREAM_KINDS: [&str; 73] = [
     "group_formed",
     "manager_joined",
     "leader_elected",
@@ -78,6 +78,7 @@ pub const STREAM_KINDS: [&str; 72] = [
     "team_publication_failed",
     "team_publication_reverted",
     "change_advanced",
+    "resource_changed",
     "other",
 ];
 
@@ -173,6 +174,7 @@ pub fn mark(kind: EventKind) -> StatusMark {
         | EventKind::StatisticsWindow
         | EventKind::PolicyChanged
         | EventKind::TeamChanged
+        | EventKind::ResourceChanged
         | EventKind::FleetUnfrozen
         | EventKind::Other => StatusMark::Dot,
     }

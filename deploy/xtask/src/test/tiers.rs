@@ -31,6 +31,7 @@ pub static SELECTIONS: &[(&str, QuickSelection)] = &[
             "objectives::a_token",
             "objectives::objectives_and",
             "permissions::",
+            "resources::",
             "sign_in::",
             "api_keys::a_change_reaches_every_node",
             "backup::a_restored_backup",

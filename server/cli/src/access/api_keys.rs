@@ -76,7 +76,7 @@ pub enum ApiKeysCommand {
     },
     /// Import existing keys; those that the fleet has already are skipped
     Import {
-        /// A KrakenD configuration with auth/api-keys, or a list of {name, key or sha256, roles}, as JSON or YAML; - for standard input
+        /// A KrakenD configuration with auth/api-keys, or a list of {name, key or sha256, roles}, as JSON or YAML, or as a *.csv file with these columns; - for standard input
         file: PathBuf,
         /// How long the keys are valid [default: until revoked]
         #[arg(long, value_name = "TIME", value_parser = super::parse_ttl)]

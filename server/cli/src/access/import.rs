@@ -1,21 +1,28 @@
 //! `api-keys import`: reads existing keys, and sends only their hashes. No message quotes the file.
 
 use std::collections::HashMap;
-use std::path::Path;
+use std::{path::Path, time::Duration};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use krakend_api as api;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
-use super::ChangeArgs;
+use super::{ChangeArgs, key_table};
 use crate::{
-    client::ApiClient, data_file, fleet_lookup::find_fleet, input::read_file, output::OutputFormat,
+    api_path::fleet_path,
+    client::{ApiClient, ApiRequest},
+    data_file,
+    fleet_lookup::find_fleet,
+    input::read_file,
+    old_manager,
+    output::OutputFormat,
     tables::plural,
 };
 
-/// The API's limit for one request.
-const BATCH_SIZE: usize = 1_000;
+/// The limit for one request in release 0.4.0.
+const PREVIOUS_BATCH_SIZE: usize = 1_000;
+const IMPORT_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) async fn run(
     client: &ApiClient,
@@ -25,17 +32,33 @@ pub(super) async fn run(
     change: &ChangeArgs,
 ) -> anyhow::Result<()> {
     let text = krakend_settings::decode(&read_file(file)?).map_err(anyhow::Error::from);
+    let is_csv = file
+        .extension()
+        .is_some_and(|extension| extension.eq_ignore_ascii_case("csv"));
     let keys = text
-        .and_then(|it| parse(&it, ttl_s))
+        .and_then(|text| {
+            if is_csv {
+                parse_keys(&key_table::parse(&text)?, ttl_s)
+            } else {
+                parse(&text, ttl_s)
+            }
+        })
         .with_context(|| format!("reading {}", file.display()))?;
     let mut total = api::ApiKeyImportResult::default();
-    for (index, batch) in keys.chunks(BATCH_SIZE).enumerate() {
-        let request = api::ApiKeyImportRequest {
-            keys: batch.to_vec(),
-        };
-        let result = change.post(client, "/api-key-imports", &request).await;
-        let result: api::ApiKeyImportResult = match index * BATCH_SIZE {
-            0 => result?,
+    let mut batch_size = api::ApiKeyImportRequest::MAX_KEYS;
+    if keys.len() > PREVIOUS_BATCH_SIZE && old_manager::is_previous_release(client).await {
+        batch_size = PREVIOUS_BATCH_SIZE;
+    }
+    for (index, batch) in keys.chunks(batch_size).enumerate() {
+        let body = serde_json::json!({ "keys": batch });
+        let mut request = ApiRequest::post(fleet_path(&change.fleet, "/api-key-imports"), &body);
+        request.timeout = IMPORT_TIMEOUT;
+        request
+            .headers
+            .push(("x-request-timeout-ms", "60000".into()));
+        let result = change.send(client, request).await;
+        let result: api::ApiKeyImportResult = match index * batch_size {
+0 => result?,
             done => result.with_context(|| format!("the first {done} keys are imported, and a second import skips them; counting from there"))?,
         };
         total.imported += result.imported;
@@ -89,10 +112,14 @@ fn parse(text: &str, ttl_s: Option<u64>) -> anyhow::Result<Vec<api::ImportedApiK
             error.line
         )
     })?;
+    parse_keys(&root, ttl_s)
+}
+
+fn parse_keys(root: &Value, ttl_s: Option<u64>) -> anyhow::Result<Vec<api::ImportedApiKey>> {
     let section = root
         .pointer("/extra_config/auth~1api-keys")
         .or(root.get("auth/api-keys"))
-        .unwrap_or(&root);
+        .unwrap_or(root);
     let Some(entries) = section
         .as_array()
         .or(section["keys"].as_array())

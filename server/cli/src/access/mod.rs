@@ -2,6 +2,7 @@
 
 pub mod api_keys;
 mod import;
+mod key_table;
 pub mod limits;
 pub mod revocations;
 mod usage;

@@ -37,7 +37,14 @@ pub fn format_changes(changes: &api::InstallationChanges, tense: Tense) -> Strin
             changes.unchecked_secrets.join(", ")
         ));
     }
+    if tense == Tense::Planned && !changes.changes.is_empty() && !changes.digest.is_empty() {
+        lines.push(format!("digest: {}", changes.digest));
+    }
     lines.push(match (changes.changes.len() as u64, tense) {
+        (0, Tense::Planned) if !changes.unlisted.is_empty() => format!(
+            "the file lacks {}",
+            plural(changes.unlisted.len() as u64, "resource")
+        ),
         (0, _) => "no changes".into(),
         (count, Tense::Planned) => format!("`apply` would make {}", plural(count, "change")),
         (count, Tense::Applied) => format!("made {}", plural(count, "change")),

@@ -4,12 +4,7 @@ use anyhow::Context;
 use krakend_api as api;
 use krakend_settings::parse_duration;
 
-use crate::{
-    api_path::fleet_path,
-    client::{ApiClient, delete},
-    resource_update::update,
-    tables::format_duration,
-};
+use crate::tables::format_duration;
 
 const HEADING: &str = "Promotion";
 
@@ -37,28 +32,27 @@ impl PromotionFlags {
             && !self.no_served_in
     }
 
-    pub async fn store(&self, client: &ApiClient, fleet: &str) -> anyhow::Result<()> {
-        let path = fleet_path(fleet, "/policy/promotion");
+    pub fn apply_to(
+        &self,
+        stored: Option<api::PromotionRule>,
+    ) -> anyhow::Result<Option<api::PromotionRule>> {
         if self.no_served_in {
-            delete(client, &path).await?;
-        } else if !self.is_empty() {
-            update(client, &path, |stored| self.apply_to(stored)).await?;
+            return Ok(None);
         }
-        Ok(())
-    }
-
-    fn apply_to(&self, stored: Option<api::PromotionRule>) -> anyhow::Result<api::PromotionRule> {
+        if self.is_empty() {
+            return Ok(stored);
+        }
         let stored = stored.as_ref();
         let from = self.served_in.as_ref().or(stored.map(|rule| &rule.from));
         let min_served_s = self.served_for.or(stored.map(|rule| rule.min_served_s));
         let accept_specs = self.accept_specs.or(stored.map(|rule| rule.accept_specs));
-        Ok(api::PromotionRule {
+        Ok(Some(api::PromotionRule {
             from: from
                 .context("name the fleet that serves first with --served-in")?
                 .clone(),
             min_served_s: min_served_s.unwrap_or_else(api::PromotionRule::default_min_served_s),
             accept_specs: accept_specs.unwrap_or(false),
-        })
+        }))
     }
 }
 

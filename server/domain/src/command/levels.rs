@@ -8,7 +8,9 @@ impl Command {
     /// propose the command below that level.
     pub fn needs_level(&self) -> u32 {
         match self.unwrapped() {
-            Self::RecordCaSuccession(_) => SAFE_DEFAULTS_LEVEL,
+            Self::RecordCaSuccession(_) | Self::Apply(_) | Self::Staged { .. } => {
+                SAFE_DEFAULTS_LEVEL
+            }
             Self::SetNodeConditions(changes)
                 if changes.iter().any(|(_, conditions)| {
                     conditions.raised.contains_key(&NodeConditionKind::ClockOff)

@@ -90,9 +90,30 @@ impl ApplyTransaction<'_> {
             },
             _ => CommandOutput::Done,
         };
+        let record_count = records.len();
         self.store_access_records(fleet, records)?;
         self.report_revocation(command);
+        self.report_access_change(command, record_count);
         Ok(output)
+    }
+
+    fn report_access_change(&mut self, command: &AccessCommand, record_count: usize) {
+        if self.state.meta.feature_level < SAFE_DEFAULTS_LEVEL {
+            return;
+        }
+        let change = match &command.change {
+            AccessChange::CreateKey { key, .. } => format!("created the API key {}", key.name),
+            AccessChange::RotateKey { name, .. } => format!("rotated the API key {name}"),
+            AccessChange::SetRoles { name, .. } => format!("set the roles of the API key {name}"),
+            AccessChange::ImportKeys(_) => {
+                format!("imported {}", crate::plural(record_count, "API key"))
+            }
+            AccessChange::RemoveRevocation(_) => "removed a revocation".into(),
+            _ => return,
+        };
+        let message = format!("{} {change} in fleet {}", command.by, command.fleet);
+        self.emit(crate::EventKind::ResourceChanged, message)
+            .fleet(&command.fleet);
     }
 
     /// Emits the event that explains the following 401 responses. A revoked value may be personal

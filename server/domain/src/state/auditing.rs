@@ -1,14 +1,15 @@
 //! Maintains the audit trails: every write by a caller, the group's notable automatic actions, and
 //! the requests that managers report.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use super::{ApplyTransaction, ClusterState, summary};
 use crate::{
-    ApplyRule, AuditActor, AuditChain, AuditChannel, AuditRecord, AuditTrail, Change, Command,
-    CommandError, CommandOutput, Digest, FleetName, Millis, NodeState, ObservedRequest,
+    ApplyRule, AuditActor, AuditChain, AuditChannel, AuditRecord, AuditTrail, AuditedEdit, Change,
+    Command, CommandError, CommandOutput, Digest, FleetName, Millis, NodeState, ObservedRequest,
     ServedChange,
     audit::{AuditHashFormat, sanitize_text},
+    plural,
 };
 
 impl ClusterState {
@@ -44,6 +45,13 @@ impl ApplyTransaction<'_> {
         // `Idempotent` always wraps `Audited`, never the reverse, so the idempotency key has already been checked.
         let command = command.unwrapped();
         self.caller = actor.token_id;
+        match command {
+            Command::Apply(batch) => return self.apply_edits(batch, Some(actor)),
+            Command::Staged { upload } => {
+                return self.run_staged(*upload, |tx, command| tx.apply_audited(actor, command));
+            }
+            _ => {}
+        }
         self.bind_to_policy(actor, command)?;
         let summary = summary::summarize(self.state, command);
         let team = self.state.team_of_command(command);
@@ -60,6 +68,39 @@ impl ApplyTransaction<'_> {
             self.annotate_audit_record(|record| record.teams.extend(team));
         }
         Ok(result)
+    }
+
+    /// A log entry has at most one record, so that of several edits lists them.
+    pub(super) fn audit_edits(
+        &mut self,
+        actor: &AuditActor,
+        message: &str,
+        mut edits: Vec<AuditedEdit>,
+    ) {
+        let teams = BTreeSet::from_iter(edits.iter().filter_map(|edit| edit.team.clone()));
+        let summary = if edits.len() == 1 && message.is_empty() {
+            let edit = edits.remove(0);
+            summary::AuditSummary {
+                action: edit.action,
+                subject: edit.subject,
+                fleet: edit.fleet,
+                before: edit.before,
+                after: edit.after,
+            }
+        } else {
+            let mut fleets = BTreeSet::from_iter(edits.iter().map(|edit| edit.fleet.as_ref()));
+            let mut summary = summary::AuditSummary::new("apply", plural(edits.len(), "change"));
+            if fleets.len() == 1 {
+                summary.fleet = fleets.pop_first().flatten().cloned();
+            }
+            summary.after = Some(message.to_owned()).filter(|message| !message.is_empty());
+            summary
+        };
+        self.append_audit_record(AuditTrail::Writes, self.now, actor, summary);
+        self.annotate_audit_record(|record| {
+            record.teams.extend(teams);
+            record.edits = edits;
+        });
     }
 
     /// Runs an entry's top-level command. Notable automatic commands have no `Audited` wrapper, and are audited here in the
@@ -184,6 +225,7 @@ impl ApplyTransaction<'_> {
             hash: Digest::default(),
             teams: Vec::new(),
             served: Vec::new(),
+            edits: Vec::new(),
         };
         let format = AuditHashFormat::at_level(self.state.meta.feature_level);
         let chain = self.state.audit_chain_mut(trail);

@@ -15,6 +15,7 @@ mod changes;
 mod clock;
 mod configuration;
 mod destinations;
+mod edits;
 mod ended_rights;
 mod enforcement;
 mod epoch;
@@ -124,6 +125,19 @@ impl ClusterState {
         tx.settle_changes();
         tx.audit_served_changes();
         tx.finish(result)
+    }
+
+    /// Returns the state that a command would lead to.
+    pub fn dry_run(&self, command: Command) -> Result<Self, CommandError> {
+        /// No log reaches this index.
+        const INDEX: u64 = u64::MAX / 2;
+        let entry = LogEntry {
+            time_ms: self.meta.time_ms,
+            command,
+        };
+        let mut state = self.clone();
+        state.apply(INDEX, &entry).result?;
+        Ok(state)
     }
 }
 
@@ -248,6 +262,8 @@ impl ApplyTransaction<'_> {
                 self.apply_set_metrics_address(*node_id, address)
             }
             Command::Audited { actor, command } => self.apply_audited(actor, command),
+            Command::Apply(batch) => self.apply_edits(batch, None),
+            Command::Staged { upload } => self.run_staged(*upload, Self::run),
             Command::RecordAction { .. } => Ok(CommandOutput::Done),
             Command::CreateScopedToken { record, scope } => {
                 self.apply_create_scoped_token(record, scope)

@@ -26,7 +26,9 @@ use crate::key_usage::UsageStore;
 use crate::rollout::{FleetVersionAssignments, RolloutJudgeRecord};
 use crate::series::WindowStore;
 use crate::statistics::LegacyNodeWindow;
-use crate::table::{Cell, FleetTable, Optional, Packed, Store, Table, ValueError, Versioned};
+use crate::table::{
+    Cell, Extensible, FleetTable, Optional, Packed, Store, Table, ValueError, Versioned,
+};
 use crate::topic::TopicSet;
 use crate::{
     AccessSettings, ActiveSecretRecord, AlarmEventKey, AuditTrail, BackupStatus, CaSuccession,
@@ -138,7 +140,7 @@ declare::records! {
     // The alarms whose start has been reported as an event, but not their end.
     raised_alarms: Cell<OrdSet<AlarmEventKey>>, None, "events",
         37 Troubles "troubles";
-    policies: Table<FleetName, RolloutPolicy>, Some(Fleets), "rollouts",
+    policies: Table<FleetName, RolloutPolicy, Extensible>, Some(Fleets), "rollouts",
         38 Policy(fleet: FleetName) "policy";
     freezes: Table<FleetName, RolloutFreeze>, Some(Fleets), "rollouts",
         39 Freeze(fleet: FleetName) "freeze";
@@ -159,7 +161,7 @@ declare::records! {
     // The time of each revocation.
     revoked_nodes: Table<NodeId, Millis>, Some(Nodes), "revoked node",
         47 RevokedNode(id: NodeId) "revoked node";
-    fleet_judges: Table<FleetName, FleetJudgeConfig>, Some(Fleets), "judge options",
+    fleet_judges: Table<FleetName, FleetJudgeConfig, Extensible>, Some(Fleets), "judge options",
         48 FleetJudge(fleet: FleetName) "fleet's judge";
     legacy_judges: Table<(FleetName, u64), Arc<RolloutJudgeRecord>>, None, "judge options",
         49 RolloutJudge(fleet: FleetName, id: u64) "rollout's judge";
@@ -167,7 +169,7 @@ declare::records! {
         50 Incident(id: u64) "incident";
     silences: Cell<OrdMap<IncidentKey, IncidentSilence>>, Some(Incidents), "incidents",
         51 Silences "silences";
-    destinations: Table<String, Arc<Destination>>, Some(Incidents), "destinations",
+    destinations: Table<String, Arc<Destination>, Extensible>, Some(Incidents), "destinations",
         52 Destination(name: String) "destination";
     access_lists: AccessLists, Some(Access), "API keys and revocations",
         53 AccessList(fleet: FleetName) "access list" => (fleet, AccessKey::Meta),
@@ -177,26 +179,26 @@ declare::records! {
         58 TokenDetails(id: TokenId) "token details";
     access_settings: Cell<AccessSettings>, Some(Tokens), "bounds of tokens",
         59 AccessSettings "access settings";
-    sign_in_providers: Table<String, SignInProvider, Versioned>, Some(Tokens), "sign-in",
+    sign_in_providers: Table<String, SignInProvider, Extensible<Versioned>>, Some(Tokens), "sign-in",
         60 SignInProvider(name: String) "sign-in provider";
-    sign_in_rules: Table<String, SignInRule, Versioned>, Some(Tokens), "sign-in",
+    sign_in_rules: Table<String, SignInRule, Extensible<Versioned>>, Some(Tokens), "sign-in",
         61 SignInRule(name: String) "sign-in rule";
-    enforcements: Table<FleetName, PolicyEnforcement>, Some(Fleets), "enforced policies",
+    enforcements: Table<FleetName, PolicyEnforcement, Extensible>, Some(Fleets), "enforced policies",
         62 Enforcement(fleet: FleetName) "enforcement";
     legacy_reviews: Table<(FleetName, u64), RolloutReview>, Some(Fleets), "enforced policies",
         63 RolloutReview(fleet: FleetName, id: u64) "rollout's review";
     audited_requests: AuditTrails, Some(Audit), "audit trail",
         64 TrailRecord(trail: AuditTrail, index: u64) "audited request" => (trail, Some(index)),
         65 TrailAnchor(trail: AuditTrail) "anchor of audited requests" => (trail, None);
-    objectives: Table<(FleetName, String), Arc<Objective>>, Some(Incidents), "objectives",
+    objectives: Table<(FleetName, String), Arc<Objective>, Extensible>, Some(Incidents), "objectives",
         66 Objective(fleet: FleetName, name: String) "objective";
     incident_details: Table<u64, Arc<IncidentDetails>>, Some(Incidents), "incidents",
         67 IncidentDetails(id: u64) "incident details";
     label_silences: Table<u64, LabelSilence>, Some(Incidents), "incidents",
         68 LabelSilence(id: u64) "silence of labels";
-    routings: Table<String, DestinationRouting>, Some(Incidents), "destinations",
+    routings: Table<String, DestinationRouting, Extensible>, Some(Incidents), "destinations",
         69 DestinationRouting(name: String) "routing of a destination";
-    teams: Table<(FleetName, String), Arc<Team>>, Some(Fleets), "teams",
+    teams: Table<(FleetName, String), Arc<Team>, Extensible>, Some(Fleets), "teams",
         70 Team(fleet: FleetName, name: String) "team";
     legacy_team_queues: Table<FleetName, TeamQueue>, None, "teams",
         71 TeamQueue(fleet: FleetName) "queue of teams";
@@ -209,7 +211,7 @@ declare::records! {
         75 Owner(fleet: FleetName, owner: Owner) "owner";
     change_counters: Table<FleetName, ChangeCounters>, None, "changes",
         76 ChangeCounters(fleet: FleetName) "counters of changes";
-    promotion_rules: Table<FleetName, PromotionRule>, Some(Fleets), "promotion rules and variables",
+    promotion_rules: Table<FleetName, PromotionRule, Extensible>, Some(Fleets), "promotion rules and variables",
         84 PromotionRule(fleet: FleetName) "promotion rule";
     fleet_variables: Table<FleetName, Arc<FleetVariables>>, Some(Fleets), "promotion rules and variables",
         85 FleetVariables(fleet: FleetName) "variables";

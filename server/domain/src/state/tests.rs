@@ -3,6 +3,7 @@
 mod address_changes;
 mod alarm_events;
 mod bundle_files;
+mod edits;
 mod expired_tokens;
 mod fleets;
 mod former_nodes;

@@ -23,7 +23,7 @@ pub(super) struct ApplyTransaction<'a> {
     pub(super) previous_time_ms: Millis,
     /// The entry's raw timestamp, whether or not it was accepted.
     pub(super) entry_time_ms: Millis,
-    events: Vec<ClusterEvent>,
+    pub(super) events: Vec<ClusterEvent>,
     changed: Vec<RecordKey>,
     touched_topics: TopicSet,
     /// The caller-supplied part of the command's idempotency key, for the audit record.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::ApplyTransaction;
-use crate::{CommandError, CommandOutput, PendingUpload, UploadChunk};
+use crate::{Command, CommandError, CommandOutput, PendingUpload, UploadChunk};
 
 impl ApplyTransaction<'_> {
     pub(super) fn apply_upload_chunk(
@@ -55,6 +55,19 @@ impl ApplyTransaction<'_> {
             body.extend_from_slice(chunk.ok_or_else(missing)?);
         }
         Ok(body.into())
+    }
+
+    /// Runs the command that an upload holds. Its proposer drops the upload of one that is rejected.
+    pub(super) fn run_staged(
+        &mut self,
+        upload: Uuid,
+        run: impl FnOnce(&mut Self, &Command) -> Result<CommandOutput, CommandError>,
+    ) -> Result<CommandOutput, CommandError> {
+        let bytes = self.assemble_upload(upload)?;
+        let command = postcard::from_bytes(&bytes).map_err(|_| CommandError::UploadIncomplete)?;
+        let output = run(self, &command)?;
+        self.remove_upload(upload);
+        Ok(output)
     }
 
     pub(super) fn apply_drop_upload(

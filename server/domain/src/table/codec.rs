@@ -1,7 +1,8 @@
 //! How values are stored: a format version, followed by postcard data.
 //!
-//! Stored structs are positional, so a new field needs a new [`Format`]. Any earlier format is
-//! migrated when it is read, and is still written until the group's feature level has been raised.
+//! Stored structs are positional, so a change needs a new [`Format`], unless the record is
+//! [`super::Extensible`]. Any earlier format is migrated when it is read, and is still written until
+//! the group's feature level has been raised.
 
 use std::sync::Arc;
 

@@ -3,6 +3,7 @@
 
 mod cell;
 mod codec;
+pub(crate) mod extensible;
 mod fleet;
 mod map;
 
@@ -12,6 +13,7 @@ pub(crate) use cell::Cell;
 pub(crate) use codec::{
     Codec, FirstFormat, Format, Optional, Packed, ValueError, Versioned, decode, encode,
 };
+pub(crate) use extensible::{Extensible, added_field};
 pub(crate) use fleet::FleetTable;
 pub(crate) use map::Table;
 

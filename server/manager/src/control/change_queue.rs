@@ -7,7 +7,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use krakend_domain::{ClusterState, Command, FleetName, Millis, Submitter, WatchTopic};
+use krakend_domain::{
+    ClusterState, Command, FleetName, Millis, Precondition, Submitter, WatchTopic,
+};
 use krakend_gateway::KrakendCheckResult;
 use krakend_raft::ProposeError;
 use uuid::Uuid;
@@ -16,7 +18,7 @@ use crate::{
     clock,
     memory::GENERAL_QUEUE,
     nodes::{self, NodeServiceContext},
-    propose::{CommittedWrite, PROPOSE_TIMEOUT, Precondition, propose, upload_chunks},
+    propose::{CommittedWrite, PROPOSE_TIMEOUT, propose, upload_chunks},
     publishing::{AdmissionContext, FleetComposer, PublishContext, PublishError, advance_queue},
 };
 

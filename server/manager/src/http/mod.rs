@@ -1,11 +1,13 @@
 //! Web interface and HTTP API on port 9897.
 //!
 //! A request passes through `server`, `middleware` and the guard of its row in `routes` to one of the `handlers`, which reaches the
-//! state through `resource`, or through `read` and `write`. `metrics` reports on the group's health.
+//! state through its `kind` of resource, or through `read` and `write`. `metrics` reports on the group's health.
 
 mod auth;
 mod body;
+mod commit;
 mod handlers;
+mod kind;
 mod metrics;
 mod middleware;
 mod oldest_level;

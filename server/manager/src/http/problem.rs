@@ -162,13 +162,15 @@ impl From<CommandError> for ApiError {
             }
             CommandError::NoSuchRollout(_) => (StatusCode::NOT_FOUND, "no-such-rollout"),
             CommandError::NoSuchIncident(_) => (StatusCode::NOT_FOUND, "no-such-incident"),
-            CommandError::NoSuchDestination(_) => (StatusCode::NOT_FOUND, "no-such-destination"),
+
             CommandError::NoSuchApiKey(_) => (StatusCode::NOT_FOUND, "no-such-api-key"),
             CommandError::NoSuchRevocation => (StatusCode::NOT_FOUND, "no-such-revocation"),
             CommandError::ApiKeyExists(_) => (StatusCode::CONFLICT, "api-key-exists"),
             CommandError::NoSuchFile(_) => (StatusCode::CONFLICT, "no-such-file"),
             CommandError::RolloutState(_) => (StatusCode::CONFLICT, "rollout-state"),
-            CommandError::NoSuchResource(_) => (StatusCode::NOT_FOUND, "not-found"),
+            CommandError::NoSuchResource(_) | CommandError::NoSuchDestination(_) => {
+                (StatusCode::NOT_FOUND, "not-found")
+            }
             CommandError::StaleResource(_) => (StatusCode::CONFLICT, "stale-resource"),
             CommandError::PolicyEnforced { .. } | CommandError::PolicyBindsGrant(_) => {
                 (StatusCode::FORBIDDEN, "policy-enforced")

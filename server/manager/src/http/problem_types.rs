@@ -16,7 +16,7 @@ const PROBLEM_TYPES: &[(u16, &str)] = &[
     ),
     (
         404,
-        "no-such-api-key no-such-destination no-such-fleet no-such-gossip-key no-such-incident no-such-manager no-such-node \
+        "no-such-api-key no-such-fleet no-such-gossip-key no-such-incident no-such-manager no-such-node \
          no-such-publication no-such-revocation no-such-rollout no-such-token not-found",
     ),
     (405, "method-not-allowed"),

@@ -1,7 +1,6 @@
-//! The one path on which resources are read and written.
+//! The requests that read and write the state, and the addresses of resources.
 //!
-//! A read responds with an ETag, and a write honours `If-Match` and `Idempotency-Key`. So a handler
-//! only validates its body and names its command.
+//! A read responds with an ETag, and a write honours `Idempotency-Key`.
 
 use std::sync::Arc;
 
@@ -11,7 +10,7 @@ use axum::{
     http::{HeaderMap, request::Parts},
     response::{IntoResponse, Response},
 };
-use krakend_domain::{ClusterState, Command, CommandError, FleetName, ResourceKey, WatchTopic};
+use krakend_domain::{ClusterState, Command, CommandError, ResourceKey, WatchTopic};
 use krakend_raft::StateView;
 use serde::Serialize;
 
@@ -19,62 +18,59 @@ use super::{
     ApiContext,
     auth::caller::ApiCaller,
     middleware::deadline::request_deadline,
-    precondition::{read_precondition, resource_response},
+    precondition::{read_preconditions, resource_response},
     problem::ApiError,
     read::{ReadOptions, linearizable, read_state},
-    removal,
-    server::workers::run_blocking,
     write::{self, CommittedWrite},
 };
-use crate::{propose::Precondition, publishing::require_fleet};
+use crate::publishing::require_fleet;
 
-/// The HTTP API's view of a [`ResourceKey`].
-struct ResourceAddress<'k> {
+/// The HTTP API's view of a kind of resource.
+struct ResourceAddress {
     /// Released managers have stored fingerprints with this word, so it never changes.
     noun: &'static str,
-    fleet: Option<&'k FleetName>,
-    name: Option<&'k String>,
     /// A blocking read ends when one of these changes.
     topics: &'static [WatchTopic],
 }
 
-impl<'k> ResourceAddress<'k> {
+impl ResourceAddress {
     #[rustfmt::skip]
-    fn of(resource: &'k ResourceKey) -> Self {
+    fn of(resource: &ResourceKey) -> Self {
         use ResourceKey as Key;
         use WatchTopic::{Clock, Fleets, Incidents, License, Nodes, Tokens, Versions};
-        let (noun, fleet, name, topics): (_, _, _, &[WatchTopic]) = match resource {
-            Key::AccessSettings             => ("access settings",  None,        None,       &[Tokens]),
-            Key::RuleCombination            => ("rule combination", None,        None,       &[Tokens]),
-            Key::SignInProvider(name)       => ("sign-in provider", None,        Some(name), &[Tokens]),
-            Key::SignInRule(name)           => ("sign-in rule",     None,        Some(name), &[Tokens]),
-            Key::Destination(name)          => ("destination",      None,        Some(name), &[Incidents]),
-            Key::Silence(_)                 => ("silence",          None,        None,       &[Incidents]),
-            Key::License                    => ("license",          None,        None,       &[License, Nodes, Clock]),
-            Key::Fleet(fleet)               => ("fleet",            Some(fleet), None,       &[Fleets, Nodes]),
-            Key::Policy(fleet)              => ("policy",           Some(fleet), None,       &[Fleets, Nodes]),
-            Key::Judge(fleet)               => ("judge",            Some(fleet), None,       &[Fleets]),
-            Key::Declarations(fleet)        => ("declarations",     Some(fleet), None,       &[Fleets]),
-            Key::PromotionRule(fleet)       => ("promotion rule",   Some(fleet), None,       &[Fleets]),
-            Key::Variables(fleet)           => ("variables",        Some(fleet), None,       &[Fleets]),
-            Key::Enforcement(fleet)         => ("enforcement",      Some(fleet), None,       &[Fleets]),
-            Key::Freeze(fleet)              => ("freeze",           Some(fleet), None,       &[Fleets]),
-            Key::Check(fleet, name)         => ("check",            Some(fleet), Some(name), &[Fleets]),
-            Key::Objective(fleet, name)     => ("objective",        Some(fleet), Some(name), &[Incidents]),
-            Key::Team(fleet, name)          => ("team",             Some(fleet), Some(name), &[Fleets, Versions]),
-            Key::TeamEndpoints(fleet, name) => ("endpoints",        Some(fleet), Some(name), &[Fleets, Versions]),
-            Key::Composition(fleet)         => ("composition",      Some(fleet), None,       &[Fleets, Versions]),
+        let (noun, topics): (_, &[WatchTopic]) = match resource {
+            Key::AccessSettings    => ("access settings",  &[Tokens]),
+            Key::RuleCombination   => ("rule combination", &[Tokens]),
+            Key::SignInProvider(_) => ("sign-in provider", &[Tokens]),
+            Key::SignInRule(_)     => ("sign-in rule",     &[Tokens]),
+            Key::Destination(_)    => ("destination",      &[Incidents]),
+            Key::Silence(_)        => ("silence",          &[Incidents]),
+            Key::License           => ("license",          &[License, Nodes, Clock]),
+            Key::Fleet(_)          => ("fleet",            &[Fleets, Nodes]),
+            Key::Policy(_)         => ("policy",           &[Fleets, Nodes]),
+            Key::Judge(_)          => ("judge",            &[Fleets]),
+            Key::Declarations(_)   => ("declarations",     &[Fleets]),
+            Key::PromotionRule(_)  => ("promotion rule",   &[Fleets]),
+            Key::Variables(_)      => ("variables",        &[Fleets]),
+            Key::Enforcement(_)    => ("enforcement",      &[Fleets]),
+            Key::Freeze(_)         => ("freeze",           &[Fleets]),
+            Key::Check(..)         => ("check",            &[Fleets]),
+            Key::Objective(..)     => ("objective",        &[Incidents]),
+            Key::Team(..)          => ("team",             &[Fleets, Versions]),
+            Key::TeamEndpoints(..) => ("endpoints",        &[Fleets, Versions]),
+            Key::Composition(_)    => ("composition",      &[Fleets, Versions]),
+            Key::Installation      => ("installation",     &[Fleets, Incidents, Tokens]),
         };
-        Self { noun, fleet, name, topics }
+        Self { noun, topics }
     }
 }
 
 /// The parts that identify a write, by which the reuse of an idempotency key is detected.
-fn fingerprint(method: &str, resource: &ResourceKey, body: &[u8]) -> Vec<Vec<u8>> {
-    let address = ResourceAddress::of(resource);
-    let mut parts = vec![format!("{method} {}", address.noun).into_bytes()];
-    parts.extend(address.fleet.map(|fleet| fleet.as_str().into()));
-    parts.extend(address.name.map(|name| name.as_str().into()));
+pub fn fingerprint(method: &str, resource: &ResourceKey, body: &[u8]) -> Vec<Vec<u8>> {
+    let noun = ResourceAddress::of(resource).noun;
+    let mut parts = vec![format!("{method} {noun}").into_bytes()];
+    parts.extend(resource.fleet().map(|fleet| fleet.as_str().into()));
+    parts.extend(resource.name().map(Into::into));
     if !body.is_empty() {
         parts.push(body.into());
     }
@@ -114,28 +110,19 @@ impl ResourceRead {
     ) -> Result<Response, ApiError> {
         let view = self.view(&resource).await?;
         match describe(&view.state) {
-            Some(body) => Ok(self.respond(&view, &resource, body)),
+            Some(body) => Ok(resource_response(&self.api, &view, &resource, body)),
             None => Err(not_found(resource)),
         }
     }
 
     /// Reads the state, in which the resource's fleet must exist.
     pub async fn view(&self, resource: &ResourceKey) -> Result<StateView, ApiError> {
-        let address = ResourceAddress::of(resource);
-        let view = read_state(&self.api, &self.options, address.topics).await?;
-        if let Some(fleet) = address.fleet {
+        let topics = ResourceAddress::of(resource).topics;
+        let view = read_state(&self.api, &self.options, topics).await?;
+        if let Some(fleet) = resource.fleet() {
             require_fleet(&view.state, fleet)?;
         }
         Ok(view)
-    }
-
-    pub fn respond(
-        &self,
-        view: &StateView,
-        resource: &ResourceKey,
-        body: impl Serialize,
-    ) -> Response {
-        resource_response(&self.api, view, resource, body)
     }
 }
 
@@ -144,8 +131,6 @@ pub struct WriteRequest {
     pub api: Arc<ApiContext>,
     pub caller: ApiCaller,
     pub headers: HeaderMap,
-    /// The revision on which the handler has based a decision.
-    pub based_on: Option<Precondition>,
 }
 
 impl FromRequestParts<Arc<ApiContext>> for WriteRequest {
@@ -159,7 +144,6 @@ impl FromRequestParts<Arc<ApiContext>> for WriteRequest {
             api: api.clone(),
             caller: ApiCaller::from_request_parts(parts, api).await?,
             headers: parts.headers.clone(),
-            based_on: None,
         })
     }
 }
@@ -183,44 +167,8 @@ impl WriteRequest {
         write::propose(&self.api, &self.caller, &self.headers, fingerprint, command).await
     }
 
-    /// Proposes the command that stores `body` as the resource.
-    pub async fn set(
-        &self,
-        resource: ResourceKey,
-        body: &[u8],
-        command: Command,
-    ) -> Result<CommittedWrite, ApiError> {
-        self.update("PUT", resource, body, command).await
-    }
-
-    /// Proposes the command that removes the resource, and responds with 204.
-    pub async fn remove(
-        &self,
-        resource: ResourceKey,
-        command: Command,
-    ) -> Result<Response, ApiError> {
-        if removal::is_guarded(&resource) {
-            self.review_removal(&resource, &command).await?;
-        }
-        let written = self.update("DELETE", resource, &[], command).await?;
-        Ok(written.no_content())
-    }
-
-    /// Fails if the command removes something that is still named, or whose loss is not confirmed.
-    pub async fn review_removal(
-        &self,
-        resource: &ResourceKey,
-        command: &Command,
-    ) -> Result<(), ApiError> {
-        let state = self.view().await?.state;
-        let resource = resource.clone();
-        let command = command.clone();
-        let consequences =
-            run_blocking(move || removal::review(&state, &resource, command)).await??;
-        removal::ensure_confirmed(&self.headers, &consequences)
-    }
-
-    async fn update(
+    /// Proposes a command that replaces or removes the resource, under the request's precondition.
+    pub async fn update(
         &self,
         method: &str,
         resource: ResourceKey,
@@ -231,13 +179,27 @@ impl WriteRequest {
             api,
             caller,
             headers,
-            based_on,
         } = self;
         let parts = fingerprint(method, &resource, body);
         let parts = Vec::from_iter(parts.iter().map(Vec::as_slice));
-        let precondition = read_precondition(api, headers, resource).await?;
-        let precondition = precondition.or(based_on.clone());
+        let state = self.view().await?.state;
+        let precondition = read_preconditions(api, headers, &state, &resource)?.pop();
         Ok(write::submit_if(api, caller, headers, &parts, precondition, command).await?)
+    }
+
+    /// Returns a state that includes the write. Waiting for this manager's own state needs no
+    /// quorum, so a committed write is not reported as failed.
+    pub async fn view_after(&self, written: &CommittedWrite) -> Result<StateView, ApiError> {
+        let mut applied = self.api.group.applied();
+        let deadline = request_deadline(&self.headers)?.into();
+        let waiting = applied.wait_for(|index| *index >= written.index);
+        let has_applied = tokio::time::timeout_at(deadline, waiting)
+            .await
+            .is_ok_and(|result| result.is_ok());
+        if has_applied {
+            return Ok(self.api.group.stale());
+        }
+        self.view().await
     }
 }
 
@@ -249,6 +211,8 @@ impl CommittedWrite {
 
 #[cfg(test)]
 mod tests {
+    use krakend_domain::FleetName;
+
     use super::*;
 
     #[test]

@@ -96,13 +96,15 @@ impl TestManager {
         async move { response.await.expect("an answer") }
     }
 
-    /// Sends a request with a JSON body. It sets `If-None-Match: *`, so that a publication creates the first version.
+    /// Sends a request with a JSON body. A publication creates the first version.
     pub async fn send_json(&self, method: &str, path: &str, body: String) -> Response {
         let request = Request::builder().method(method).uri(path);
-        let request = request
+        let mut request = request
             .header(header::AUTHORIZATION, format!("Bearer {}", self.token))
-            .header(header::CONTENT_TYPE, "application/json")
-            .header(header::IF_NONE_MATCH, "*");
+            .header(header::CONTENT_TYPE, "application/json");
+        if path.contains("/versions") {
+            request = request.header(header::IF_NONE_MATCH, "*");
+        }
         let request = request.body(Body::from(body)).expect("a request");
         let response = self.router.clone().oneshot(request).await;
         response.expect("an answer")

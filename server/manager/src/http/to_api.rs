@@ -443,6 +443,7 @@ fn event_kind(kind: EventKind) -> api::EventKind {
         EventKind::AccessRevoked => api::EventKind::AccessRevoked,
         EventKind::EnrollmentRefused => api::EventKind::EnrollmentRefused,
         EventKind::TeamChanged => api::EventKind::TeamChanged,
+        EventKind::ResourceChanged => api::EventKind::ResourceChanged,
         EventKind::ChangeAdvanced => api::EventKind::ChangeAdvanced,
         EventKind::TeamPublicationAdvanced => api::EventKind::TeamPublicationAdvanced,
         EventKind::TeamPublicationFailed => api::EventKind::TeamPublicationFailed,

@@ -4,7 +4,7 @@ use axum::{
     http::{HeaderMap, HeaderName, HeaderValue, StatusCode},
     response::{IntoResponse, Response},
 };
-use krakend_domain::{Command, CommandError, CommandOutput, Digest};
+use krakend_domain::{Command, CommandError, CommandOutput, Digest, Precondition};
 use krakend_raft::ProposeError;
 use sha2::{Digest as _, Sha256};
 
@@ -12,7 +12,6 @@ use super::{
     ApiContext, auth::caller::ApiCaller, middleware::deadline::request_deadline, problem::ApiError,
     shared::increment,
 };
-use crate::propose::Precondition;
 
 pub use crate::propose::CommittedWrite;
 

@@ -22,7 +22,8 @@ use sender::{DeliveryError, send};
 use worker::DestinationWorker;
 
 pub use leaderless::{LeaderlessReporter, no_leader_alarm};
-pub use routing::{destination_command, grouping_name};
+pub use routing::{can_group, destination_edit, grouping_name};
+pub use validation::validate;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 

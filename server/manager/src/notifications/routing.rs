@@ -1,9 +1,8 @@
-//! Builds the command that sets a destination, with its labels and its grouping.
+//! Builds the edit that sets a destination, with its labels and its grouping.
 
 use krakend_api::DestinationRequest;
 use krakend_domain::{
-    AlertingCommand, ClusterState, Command, DestinationConfig, DestinationRouting,
-    NotificationCommand, NotificationFormat,
+    ClusterState, DestinationConfig, DestinationRouting, Edit, NotificationFormat,
 };
 
 use super::validation::{InvalidDestinationError, validate};
@@ -13,24 +12,32 @@ pub fn grouping_name(routing: &DestinationRouting) -> &'static str {
     if routing.is_grouped { "cause" } else { "none" }
 }
 
-/// `previous` has the secrets that the destination retains if the request has none.
-pub fn destination_command(
+/// Alertmanager groups by itself, and a heartbeat has no incidents.
+pub fn can_group(format: NotificationFormat) -> bool {
+    !matches!(
+        format,
+        NotificationFormat::Alertmanager | NotificationFormat::Heartbeat
+    )
+}
+
+/// A generated signing key is retained, but an authorization that the request lacks is not.
+pub fn destination_edit(
     state: &ClusterState,
     name: &str,
     request: DestinationRequest,
-    previous: Option<&DestinationConfig>,
-) -> Result<Command, InvalidDestinationError> {
+) -> Result<Edit, InvalidDestinationError> {
+    let previous = state.destination(name).map(|stored| DestinationConfig {
+        authorization: None,
+        ..stored.config.clone()
+    });
+    let previous = previous.as_ref();
     let matchers = parse_matchers(request.labels.clone())?;
     let grouping = request
         .grouping
         .as_ref()
         .map(|name| name.to_ascii_lowercase());
     let config = validate(request, previous)?;
-    let implied = DestinationRouting::implied_by(&config);
-    let can_group = !matches!(
-        config.format,
-        NotificationFormat::Alertmanager | NotificationFormat::Heartbeat
-    );
+    let can_group = can_group(config.format);
     let is_grouped = match (grouping.as_deref(), state.destination_routing(name)) {
         (Some("cause"), _) if can_group => true,
         (Some("none"), _) => false,
@@ -46,18 +53,5 @@ pub fn destination_command(
         is_grouped,
         matchers,
     };
-    let name = name.to_owned();
-    if routing == implied {
-        let config = Some(config);
-        return Ok(Command::Notification(Box::new(
-            NotificationCommand::SetDestination { name, config },
-        )));
-    }
-    Ok(Command::Alerting(Box::new(
-        AlertingCommand::SetDestination {
-            name,
-            config,
-            routing,
-        },
-    )))
+    Ok(Edit::Destination(name.into(), Box::new(config), routing))
 }

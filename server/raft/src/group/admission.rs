@@ -77,6 +77,10 @@ impl GroupInner {
 /// unattended operation. The latter includes everything that a node's session writes except statistics, because a node loses its
 /// lease when its session ends.
 fn is_essential(command: &Command, state: &ClusterState) -> bool {
+    if let Command::Apply(batch) = command.unwrapped() {
+        let mut commands = batch.edits.iter().map(|edit| edit.command(&batch.by));
+        return commands.all(|command| command.is_ok_and(|command| is_essential(&command, state)));
+    }
     is_manager_upkeep(command.unwrapped())
         || is_node_upkeep(command.unwrapped())
         || frees_space(command.unwrapped())

@@ -1,4 +1,9 @@
-//! Formats numbers, so that each kind looks the same in the dashboard and on the command line.
+//! Formats numbers, so that each kind looks the same in the dashboard and on the command line,
+//! and parses durations.
+
+mod duration;
+
+pub use duration::{DurationError, parse_duration};
 
 /// The placeholder for a missing value, which must never be shown as zero.
 pub const NO_DATA: &str = "no data";

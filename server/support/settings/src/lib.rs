@@ -3,7 +3,7 @@
 
 mod address;
 mod diagnostics;
-mod duration;
+
 mod environment;
 mod file;
 mod input;
@@ -16,9 +16,9 @@ mod value;
 
 pub use address::{AddressError, bind_address, host, host_and_port, listen_address};
 pub use diagnostics::{InvalidSettingsError, SettingsDiagnostics, SettingsError};
-pub use duration::{DurationError, parse_duration};
 pub use environment::{variables, without_empty_variables};
 pub use input::{exists, is_stdio, read};
+pub use krakend_format::{DurationError, parse_duration};
 pub use list::parse_list;
 pub use nearest::nearest;
 pub use secret::{

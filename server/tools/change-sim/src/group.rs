@@ -9,10 +9,10 @@ use bytes::Bytes;
 use krakend_domain::{
     AuditActor, AuditChannel, ClusterState, Command, CommandError, CommandOutput, Digest,
     FleetName, IdentityCommand, LicenseClaims, LicenseRecord, LogEntry, Millis, NewToken,
-    Submitter, TokenGrant, TokenRecord, TokenRole,
+    Precondition, Submitter, TokenGrant, TokenRecord, TokenRole,
 };
 use krakend_gateway::KrakendCheckResult;
-use krakend_publishing::{AdmissionContext, Precondition, PublishContext, PublishError};
+use krakend_publishing::{AdmissionContext, PublishContext, PublishError};
 use uuid::Uuid;
 
 use crate::{PlantedFault, recording::LogItem, step::Actor};

@@ -6,11 +6,11 @@ use std::convert::Infallible;
 use bytes::Bytes;
 use krakend_domain::{
     ChangeKind, ChangeRequest, ClusterState, Command, CommandOutput, FleetName, Millis, Owner,
-    Submitter,
+    Precondition, Submitter,
 };
 use krakend_gateway::KrakendCheckResult;
 use krakend_judge_bench::SimulatedCluster;
-use krakend_publishing::{AdmissionContext, Draft, Precondition, PublishContext, PublishError};
+use krakend_publishing::{AdmissionContext, Draft, PublishContext, PublishError};
 use uuid::Uuid;
 
 pub type Refusal = PublishError<Infallible>;

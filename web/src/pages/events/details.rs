@@ -86,6 +86,7 @@ fn audit_details(store: AppStore, page: EventsPageState, r: AuditRecord) -> impl
             {r.idempotency_key.clone().map(|key| view! { <div><dt>"Idempotency key"</dt><dd><code title=key.clone()>{key.clone()}</code></dd></div> })}
         </dl>
         {changed.then(|| view! { <h3>"Changes"</h3> <div class="before-after">{line(r.before.clone(), "old", "\u{2212}")} {line(r.after.clone(), "new", "+")}</div> })}
+        {(!r.edits.is_empty()).then(|| view! { <h3>"Edits"</h3> <div class="before-after" data-testid="edits">{r.edits.iter().map(|edit| view! { <p>{edit.to_string()}</p> }).collect_view()}</div> })}
         <h3>"Hash chain"</h3>
         <dl class="pairs">
             <div><dt>"Previous"</dt><dd><code title=r.previous_hash.clone()>{hash(&r.previous_hash)}</code></dd></div>

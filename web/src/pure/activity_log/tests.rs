@@ -41,6 +41,7 @@ fn record(index: u64, action: &str) -> AuditRecord {
         trail: None,
         teams: Vec::new(),
         served_changes: Vec::new(),
+        edits: Vec::new(),
     }
 }
 

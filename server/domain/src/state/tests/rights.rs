@@ -111,7 +111,10 @@ impl TestCluster {
             ttl_s: None,
             team: grant.team.clone(),
         };
-        let command = IdentityCommand::set_rule(&number.to_string(), Some(rule));
+        let command = IdentityCommand::SetRuleV2 {
+            name: number.to_string(),
+            rule,
+        };
         self.apply_ok(identity_command(command));
         self.apply_ok(create(number, &[grant]));
     }

@@ -25,7 +25,7 @@ use crate::{
         path::parse_fleet_name,
         problem::{ApiError, RefusalDetail},
         read,
-        routes::{Operation, reject_unknown_parameters},
+        routes::{Operation, reject_unknown_inputs},
     },
 };
 
@@ -47,13 +47,13 @@ pub async fn guard(State(context): State<GuardContext>, request: Request, next: 
     let GuardContext { api, operation } = context;
     let is_open = operation.permission == Permission::Public
         || (operation.scope == Scope::Metrics && may_scrape(&api, request.headers()));
+    let (mut parts, body) = request.into_parts();
     if is_open {
-        if let Err(error) = reject_unknown_parameters(operation, request.uri().query()) {
+        if let Err(error) = reject_unknown_inputs(operation, &parts) {
             return error.into_response();
         }
-        return next.run(request).await;
+        return next.run(Request::from_parts(parts, body)).await;
     }
-    let (mut parts, body) = request.into_parts();
     let Ok(origin) = RequestOrigin::from_request_parts(&mut parts, &api).await;
     let authenticated =
         ApiCaller::authenticate(&api, &parts.headers, &parts.method, origin.clone());
@@ -121,7 +121,7 @@ async fn authorize(
         }
         caller.narrow_to_fleet(operation, fleet.as_ref())?;
     }
-    reject_unknown_parameters(operation, parts.uri.query())
+    reject_unknown_inputs(operation, parts)
 }
 
 /// The resource in a request's path or query.

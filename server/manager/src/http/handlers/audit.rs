@@ -1,6 +1,6 @@
 //! Handlers that list, export and verify the audit trail.
 
-use std::{cmp::Reverse, sync::Arc};
+use std::{borrow::Cow, cmp::Reverse, sync::Arc};
 
 use axum::{
     body::Body,
@@ -11,7 +11,8 @@ use axum::{
 use bytes::Bytes;
 use krakend_api as api;
 use krakend_domain::{
-    AuditChain, AuditRecord, AuditTrail, ClusterState, FleetName, ServedChange, WatchTopic,
+    AuditChain, AuditRecord, AuditTrail, AuditedEdit, ClusterState, FleetName, ServedChange,
+    WatchTopic,
 };
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
@@ -43,7 +44,8 @@ pub struct AuditQuery {
     fleet: Option<String>,
     /// Only return records by this actor: a token's name or id, or a manager's name
     actor: Option<String>,
-    /// Only return records of this action, for example `publish`. `serve` finds all that have `served_changes`
+    /// Only return records of this action, for example `publish`. `serve` finds all that have `served_changes`. An
+    /// action or a fleet also finds the records that have it among their `edits`
     action: Option<String>,
     /// Start of the time range, inclusive
     #[param(format = DateTime)]
@@ -127,27 +129,35 @@ impl AuditFilter {
         }
         let records = chains.flat_map(|chain| chain.records_from(0));
         records
-            .filter(|record| is_visible(&self.caller, record))
+            .filter(|record| visible_part(&self.caller, record).is_some())
             .count()
     }
 
+    /// Returns what the caller may see of the record, if that matches.
+    fn select<'r>(&self, record: &'r AuditRecord) -> Option<Cow<'r, AuditRecord>> {
+        visible_part(&self.caller, record).filter(|record| self.matches(record))
+    }
+
     fn matches(&self, record: &AuditRecord) -> bool {
-        let has_action = |wanted: &String| {
-            *wanted == record.action
-                || (wanted == AuditRecord::SERVE_ACTION && !record.served.is_empty())
+        let is_wanted = |action: &str, fleet: &Option<FleetName>| {
+            let fleet = fleet.as_ref().map(FleetName::as_str);
+            self.action.as_deref().is_none_or(|wanted| wanted == action)
+                && self
+                    .fleet
+                    .as_deref()
+                    .is_none_or(|wanted| Some(wanted) == fleet)
         };
+        let has_action = is_wanted(&record.action, &record.fleet)
+            || (!record.served.is_empty() && is_wanted(AuditRecord::SERVE_ACTION, &record.fleet))
+            || record.edits.iter().any(|edit| {
+                is_wanted(&edit.action, &edit.fleet) || is_wanted(&record.action, &edit.fleet)
+            });
         let actor = |wanted: &String| {
             let id = record.actor.token_id.map(|id| id.to_string());
             *wanted == record.actor.name || Some(wanted) == id.as_ref()
         };
-        is_visible(&self.caller, record)
-            && self.action.as_ref().is_none_or(has_action)
+        has_action
             && self.actor.as_ref().is_none_or(actor)
-            && match (&self.fleet, &record.fleet) {
-                (None, _) => true,
-                (Some(wanted), Some(actual)) => wanted == actual.as_str(),
-                (Some(_), None) => false,
-            }
             && (self.from_ms..self.to_ms).contains(&record.time_ms)
             && (self.index == Some(record.index)
                 || self
@@ -157,15 +167,36 @@ impl AuditFilter {
     }
 }
 
-/// A team's grant sees only the records that concern that team.
-pub fn is_visible(caller: &ApiCaller, record: &AuditRecord) -> bool {
-    let mut grants = caller.grants_that_see(record.fleet.as_ref().map(FleetName::as_str));
-    grants.any(|grant| {
-        grant
-            .team
-            .as_ref()
-            .is_none_or(|team| record.teams.contains(team))
-    })
+/// A team's grant sees only the records and edits that concern that team.
+pub fn visible_part<'r>(
+    caller: &ApiCaller,
+    record: &'r AuditRecord,
+) -> Option<Cow<'r, AuditRecord>> {
+    let sees = |fleet: &Option<FleetName>, teams: &[String]| {
+        let mut grants = caller.grants_that_see(fleet.as_ref().map(FleetName::as_str));
+        grants.any(|grant| grant.team.as_ref().is_none_or(|team| teams.contains(team)))
+    };
+    if sees(&record.fleet, &[]) || (record.edits.is_empty() && sees(&record.fleet, &record.teams)) {
+        return Some(Cow::Borrowed(record));
+    }
+    let edits = record.edits.iter();
+    let edits = Vec::from_iter(
+        edits
+            .filter(|edit| sees(&edit.fleet, edit.team.as_slice()))
+            .cloned(),
+    );
+    if edits.is_empty() {
+        return None;
+    }
+    let mut part = record.clone();
+    part.teams
+        .retain(|team| edits.iter().any(|edit| edit.team.as_ref() == Some(team)));
+    if edits.len() < record.edits.len() {
+        // The message may speak of the others.
+        part.after = None;
+    }
+    part.edits = edits;
+    Some(Cow::Owned(part))
 }
 
 fn contains_text(record: &AuditRecord, text: &str) -> bool {
@@ -178,7 +209,15 @@ fn contains_text(record: &AuditRecord, text: &str) -> bool {
         record.before.as_ref(),
         record.after.as_ref(),
     ];
-    let mut texts = texts.into_iter().flatten();
+    let of_edits = record.edits.iter().flat_map(|edit| {
+        [
+            Some(&edit.action),
+            Some(&edit.subject),
+            edit.before.as_ref(),
+            edit.after.as_ref(),
+        ]
+    });
+    let mut texts = texts.into_iter().chain(of_edits).flatten();
     texts.any(|it| it.to_lowercase().contains(text))
 }
 
@@ -214,9 +253,9 @@ pub async fn list(
         for &trail in filter.trails {
             let records = searched.audit_chain(trail).records_before(before);
             let matching = records
-                .filter(|record| filter.matches(record))
+                .filter_map(|record| filter.select(record))
                 .take(limit + 1);
-            found.extend(matching.map(|record| to_api_record(&searched, trail, record)));
+            found.extend(matching.map(|record| to_api_record(&searched, trail, &record)));
         }
         found.sort_by_key(|record| Reverse(record.index));
         (found, filter.visible_count(&searched))
@@ -241,7 +280,8 @@ pub async fn list(
 /// `hash` is the SHA-256 over netstrings (`length:text,`; a single `-` if the field is absent) of previous_hash, index, time in
 /// milliseconds, action, subject, fleet, actor.token_id, actor.name, actor.role, actor.address, actor.via, request,
 /// idempotency_key, before, after, the number of teams, each team, the number of served_changes, and the id, team, version and
-/// commit of each. For a record from below feature level 15, the input ends with `after`.
+/// commit of each, the number of edits, and the action, subject, fleet, team, before and after of each. For a
+/// record from below feature level 15, the input ends with `after`.
 #[utoipa::path(
     get,
     path = "/v1/audit/export",
@@ -298,9 +338,13 @@ fn export_chunk(state: &ClusterState, filter: &AuditFilter, from: u64) -> (Vec<u
     records.sort_by_key(|(_, record)| record.index);
     records.truncate(EXPORT_CHUNK_RECORDS);
     let mut lines = Vec::new();
-    for (trail, record) in records.iter().filter(|(_, record)| filter.matches(record)) {
+    for (trail, record) in &records {
+        let Some(record) = filter.select(record) else {
+            continue;
+        };
         // These types always serialise.
-        lines.extend(serde_json::to_vec(&to_api_record(state, *trail, record)).unwrap_or_default());
+        lines
+            .extend(serde_json::to_vec(&to_api_record(state, *trail, &record)).unwrap_or_default());
         lines.push(b'\n');
     }
     (lines, records.last().map(|(_, record)| record.index))
@@ -374,6 +418,7 @@ pub fn to_api_record(
         hash: record.hash.to_string(),
         teams: record.teams.clone(),
         served_changes: record.served.iter().map(to_api_served).collect(),
+        edits: record.edits.iter().map(to_api_edit).collect(),
     }
 }
 
@@ -383,5 +428,16 @@ fn to_api_served(change: &ServedChange) -> api::ServedChange {
         team: change.team.clone(),
         version: change.version,
         commit: change.commit.clone(),
+    }
+}
+
+fn to_api_edit(edit: &AuditedEdit) -> api::AuditedEdit {
+    api::AuditedEdit {
+        action: edit.action.clone(),
+        subject: edit.subject.clone(),
+        fleet: edit.fleet.as_ref().map(ToString::to_string),
+        team: edit.team.clone(),
+        before: edit.before.clone(),
+        after: edit.after.clone(),
     }
 }

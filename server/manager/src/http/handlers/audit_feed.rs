@@ -1,6 +1,6 @@
 //! The feed from which a collector reads all audit trails, resuming at its stored position.
 
-use std::{fmt, sync::Arc};
+use std::{borrow::Cow, fmt, sync::Arc};
 
 use axum::{
     extract::{Query, State},
@@ -12,7 +12,7 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 use uuid::Uuid;
 
-use super::audit::{is_visible, to_api_record};
+use super::audit::{to_api_record, visible_part};
 use crate::http::{
     ApiContext,
     auth::caller::ApiCaller,
@@ -116,7 +116,7 @@ fn page(
     state: &ClusterState,
     position: Option<FeedPosition>,
     limit: usize,
-    is_wanted: impl Fn(&AuditRecord) -> bool,
+    select: impl Fn(&AuditRecord) -> Option<Cow<'_, AuditRecord>>,
 ) -> api::AuditFeed {
     let after = position.map_or(0, |position| position.last_read_index(state));
     let mut scanned = Vec::new();
@@ -130,10 +130,10 @@ fn page(
     let has_more = scanned.len() > limit;
     scanned.truncate(limit);
     let last = scanned.last().map_or(after, |(_, record)| record.index);
-    scanned.retain(|(_, record)| is_wanted(record));
+
     let records = scanned
         .into_iter()
-        .map(|(trail, record)| to_api_record(state, trail, record));
+        .filter_map(|(trail, record)| Some(to_api_record(state, trail, &*select(record)?)));
     api::AuditFeed {
         gaps: position
             .map(|position| position.gaps(state))
@@ -172,7 +172,7 @@ pub async fn feed(
     let state = view.state.clone();
     let body = run_blocking(move || {
         page(&state, position, limit, |record| {
-            is_visible(&caller, record)
+            visible_part(&caller, record)
         })
     })
     .await?;
@@ -204,7 +204,7 @@ mod tests {
     fn next(group: &TestGroup, before: Option<&api::AuditFeed>, limit: usize) -> api::AuditFeed {
         let position = before.map(|feed| FeedPosition::parse(&feed.position).expect("a position"));
         page(&group.state, position, limit, |record| {
-            record.action == "test"
+            Some(Cow::Borrowed(record)).filter(|record| record.action == "test")
         })
     }
 

@@ -3,17 +3,19 @@
 use std::sync::Arc;
 
 use axum::{
+    body::Bytes,
     extract::{Query, State},
     http::StatusCode,
-    response::{IntoResponse, Response},
+    response::Response,
 };
 use krakend_alerting::RollbackAdvice;
 use krakend_api as api;
 use krakend_domain::{
-    ClusterState, Command, CommandOutput, FleetName, FleetRecord, GatewayKind, NodeState,
-    ResourceKey, WatchTopic,
+    ClusterState, CommandOutput, Edit, FleetName, FleetRecord, GatewayKind, NodeState, ResourceKey,
+    WatchTopic,
 };
 use serde::Deserialize;
+use serde_json::{Value, json};
 use utoipa::IntoParams;
 
 use super::staged;
@@ -21,15 +23,66 @@ use crate::alarm_rules::health;
 use crate::http::{
     ApiContext,
     auth::caller::ApiCaller,
+    kind::{FLEET, Kind, KindRead, KindWrite, ResourceId, ViewContext, WriteBack},
     openapi::common,
     page::IdCursorQuery,
-    path::FleetPath,
     problem::ApiError,
     read::{ReadOptions, json_response, read_state},
-    removal,
-    resource::{ResourceRead, WriteRequest},
-    to_api,
+    removal, to_api,
 };
+
+pub struct FleetKind;
+
+impl Kind for FleetKind {
+    type Spec = api::FleetSpec;
+    type View = api::Fleet;
+
+    const PLACE: &'static [&'static str] = &["fleets", FLEET];
+    const WRITE_BACK: Option<WriteBack<Self::View>> = Some(WriteBack {
+        marker: "name",
+        fixed: &["freeze"],
+        edits: |state, id, view| {
+            let gateway = view.gateway;
+            Ok(vec![Self::edit(state, id, api::FleetSpec { gateway })?])
+        },
+    });
+
+    fn key(id: ResourceId) -> ResourceKey {
+        ResourceKey::Fleet(id.fleet)
+    }
+
+    fn stored(state: &ClusterState, id: &ResourceId) -> Option<Self::Spec> {
+        state.fleet(&id.fleet)?;
+        let gateway = state.declared_gateway(&id.fleet).map(to_api::gateway);
+        Some(api::FleetSpec { gateway })
+    }
+
+    fn edit(state: &ClusterState, id: ResourceId, spec: Self::Spec) -> Result<Edit, ApiError> {
+        removal::ensure_no_inherited_rights(state, &id.fleet)?;
+        Ok(Edit::Fleet(
+            id.fleet,
+            spec.gateway.map(to_api::gateway_from_api),
+        ))
+    }
+
+    fn view(context: &ViewContext) -> Option<Self::View> {
+        let ViewContext { state, id, .. } = context;
+        let advice =
+            |fleet: &FleetName| health::of_fleet(&context.api.alarms, state, fleet).rollback_advice;
+        let mut found = page(
+            state,
+            |name| *name == id.fleet,
+            advice,
+            &IdCursorQuery::default(),
+        );
+        found.fleets.pop()
+    }
+
+    /// The entry's other fields are resources of their own.
+    fn spec_of_entry(entry: &Value) -> Value {
+        json!({ "gateway": entry["gateway"] })
+    }
+}
 
 /// List fleets
 #[utoipa::path(
@@ -70,19 +123,8 @@ pub async fn list(
     params(common::Fleet, common::Read),
     responses((status = 200, body = api::Fleet)),
 )]
-pub async fn show(FleetPath(fleet): FleetPath, read: ResourceRead) -> Result<Response, ApiError> {
-    read.show(ResourceKey::Fleet(fleet.clone()), |state| {
-        let advice =
-            |fleet: &FleetName| health::of_fleet(&read.api.alarms, state, fleet).rollback_advice;
-        let mut found = page(
-            state,
-            |name| *name == fleet,
-            advice,
-            &IdCursorQuery::default(),
-        );
-        found.fleets.pop()
-    })
-    .await
+pub async fn show(read: KindRead) -> Result<Response, ApiError> {
+    read.show::<FleetKind>().await
 }
 
 /// Builds one page of the fleet list.
@@ -175,46 +217,42 @@ pub struct CreateFleetQuery {
     path = "/v1/fleets/{fleet}",
     operation_id = "put_fleets_fleet",
     params(common::Fleet, CreateFleetQuery, common::Update),
+    request_body(content = Option<api::FleetSpec>),
     responses(
-        (status = 200, description = "The fleet already exists and is unchanged"),
-        (status = 201, description = "The fleet was created, or its declared gateway was changed"),
+        (status = 200, body = api::Fleet, description = "The fleet already exists and is unchanged"),
+        (status = 201, body = api::Fleet, description = "The fleet was created, or its declared gateway was changed"),
     ),
 )]
 pub async fn create(
-    FleetPath(fleet): FleetPath,
     Query(query): Query<CreateFleetQuery>,
-    write: WriteRequest,
+    write: KindWrite,
+    body: Bytes,
 ) -> Result<Response, ApiError> {
-    write
-        .api
-        .group
-        .inspect(|state| removal::ensure_no_inherited_rights(state, &fleet))?;
-    let name = fleet.clone();
-    let by = write.author();
-    let gateway = match query.gateway.as_deref() {
-        None => None,
-        Some("krakend") => Some(GatewayKind::Krakend),
-        Some("embedded") => Some(GatewayKind::Embedded),
-        Some(other) => {
-            return Err(ApiError::bad_request(
-                "bad-query",
-                format!("`gateway` is {other:?}: use krakend or embedded"),
+    let body = match query.gateway.as_deref() {
+        None if !body.is_empty() => body,
+        Some(_) if !matches!(body.trim_ascii(), b"" | b"{}") => {
+            let detail = "give `gateway` either in the query or in the body";
+            return Err(ApiError::new(
+                StatusCode::UNPROCESSABLE_ENTITY,
+                "malformed",
+                detail,
             ));
         }
+        gateway @ (None | Some("krakend" | "embedded")) => {
+            json!({ "gateway": gateway }).to_string().into()
+        }
+        Some(other) => {
+            let detail = format!("`gateway` is {other:?}: use krakend or embedded");
+            return Err(ApiError::bad_request("bad-query", detail));
+        }
     };
-    let command = match gateway {
-        None => Command::CreateFleet { name, by },
-        Some(gateway) => Command::DeclareFleet { name, gateway, by },
-    };
-    let declared = query.gateway.unwrap_or_default();
-    let written = write
-        .set(ResourceKey::Fleet(fleet), declared.as_bytes(), command)
-        .await?;
-    let status = match written.output {
-        CommandOutput::Unchanged => StatusCode::OK,
-        _ => StatusCode::CREATED,
-    };
-    Ok(written.with_headers(status.into_response()))
+    let stored = write.store::<FleetKind>(&body).await?;
+    let is_changed = stored.written.output != CommandOutput::Unchanged;
+    let mut response = stored.respond(|fleet| fleet);
+    if is_changed {
+        *response.status_mut() = StatusCode::CREATED;
+    }
+    Ok(response)
 }
 
 /// Remove a fleet that has no nodes, with its versions, join tokens, API keys and revocations
@@ -228,20 +266,13 @@ pub async fn create(
     params(common::Fleet, common::Update, common::ConfirmRemoval),
     responses((status = 204, description = "Removed")),
 )]
-pub async fn remove(
-    FleetPath(fleet): FleetPath,
-    write: WriteRequest,
-) -> Result<Response, ApiError> {
-    let command = Command::RemoveFleet {
-        name: fleet.clone(),
-        by: write.author(),
-    };
-    write.remove(ResourceKey::Fleet(fleet), command).await
+pub async fn remove(write: KindWrite) -> Result<Response, ApiError> {
+    write.remove::<FleetKind>().await
 }
 
 #[cfg(test)]
 mod tests {
-    use krakend_domain::GatewayKind;
+    use krakend_domain::{Command, GatewayKind};
 
     use super::*;
     use crate::test_support::TestGroup;

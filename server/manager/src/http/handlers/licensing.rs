@@ -90,7 +90,11 @@ pub async fn install(write: WriteRequest, body: Bytes) -> Result<Response, ApiEr
         installed_by: write.author(),
         installed_ms: 0,
     });
-    installed_response(&write.set(ResourceKey::License, &body, command).await?)
+    installed_response(
+        &write
+            .update("PUT", ResourceKey::License, &body, command)
+            .await?,
+    )
 }
 
 /// Check whether a licence would be accepted, without installing it
@@ -176,7 +180,10 @@ fn installed_response(written: &write::CommittedWrite) -> Result<Response, ApiEr
 )]
 pub async fn remove(write: WriteRequest) -> Result<Response, ApiError> {
     let command = Command::RemoveLicense { by: write.author() };
-    write.remove(ResourceKey::License, command).await
+    let written = write
+        .update("DELETE", ResourceKey::License, &[], command)
+        .await?;
+    Ok(written.no_content())
 }
 
 #[cfg(test)]

@@ -36,7 +36,7 @@ pub mod promotion;
 pub mod requests;
 pub mod restart;
 pub mod restore;
-mod retain;
+pub mod retain;
 pub mod rollout;
 pub mod secret;
 pub mod sign_in;

@@ -12,8 +12,8 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    ClusterState, Command, CommandError, Destination, DestinationConfig, NotificationCommand,
-    ResourceKey, WatchTopic, is_label_key,
+    ClusterState, CommandError, Destination, DestinationConfig, Edit, ResourceKey, SecretText,
+    WatchTopic,
 };
 
 use super::retain::RetainQuery;
@@ -22,18 +22,98 @@ use crate::{
     http::{
         ApiContext,
         auth::{caller::ApiCaller, permission::Permission},
-        body::parse_json_object,
+        kind::{Kind, KindRead, KindWrite, NAME, ResourceId, ViewContext, WriteBack},
         middleware::deadline::request_deadline,
         openapi::common,
         page::IdCursorQuery,
         problem::ApiError,
         read::{ReadOptions, json_response, linearizable, read_state},
-        resource::{ResourceRead, WriteRequest},
         write,
     },
     incidents::to_api_severity,
     notifications,
 };
+
+pub struct DestinationKind;
+
+impl Kind for DestinationKind {
+    type Spec = api::DestinationRequest;
+    type View = api::Destination;
+
+    const PLACE: &'static [&'static str] = &["destinations", NAME];
+    const WRITE_BACK: Option<WriteBack<Self::View>> = Some(WriteBack {
+        marker: "name",
+        fixed: &["format", "origin"],
+        edits: |state, id, view| {
+            let spec = api::DestinationRequest {
+                dashboard_url: view.dashboard_url,
+                fleets: view.fleets,
+                severity: unless_default(view.severity),
+                labels: view.labels,
+                grouping: view.grouping,
+                ..Self::stored(state, &id).unwrap_or_default()
+            };
+            Ok(vec![Self::edit(state, id, spec)?])
+        },
+    });
+
+    fn key(id: ResourceId) -> ResourceKey {
+        ResourceKey::Destination(id.name)
+    }
+
+    fn stored(state: &ClusterState, id: &ResourceId) -> Option<Self::Spec> {
+        let config = &state.destination(&id.name)?.config;
+        let routing = state.destination_routing(&id.name)?;
+        let reveal = |secret: &SecretText| secret.0.clone();
+        let mut grouping = None;
+        if notifications::can_group(config.format) && !routing.is_grouped {
+            grouping = Some(notifications::grouping_name(&routing).into());
+        }
+        Some(api::DestinationRequest {
+            format: Some(config.format.name().into()),
+            url: Some(reveal(&config.url)),
+            key: config.key.as_ref().map(reveal),
+            authorization: config.authorization.as_ref().map(reveal),
+            ca_pem: config.ca_pem.clone(),
+            dashboard_url: config.dashboard_url.clone(),
+            fleets: config.fleets.iter().map(ToString::to_string).collect(),
+            severity: unless_default(to_api_severity(config.min_severity)),
+            labels: routing.matchers.0,
+            grouping,
+        })
+    }
+
+    fn edit(state: &ClusterState, id: ResourceId, spec: Self::Spec) -> Result<Edit, ApiError> {
+        id.check_name("bad-destination")?;
+        notifications::destination_edit(state, &id.name, spec)
+            .map_err(|error| bad_destination(error.to_string()))
+    }
+
+    fn view(context: &ViewContext) -> Option<Self::View> {
+        let ViewContext { state, id, .. } = context;
+        let destination = state.destination(&id.name)?;
+        if !may_read_as(&context.caller, Permission::Read, destination) {
+            return None;
+        }
+        Some(to_api(state, &context.caller, &id.name, destination))
+    }
+
+    fn complete(state: &ClusterState, id: &ResourceId, spec: &mut Self::Spec, retains: bool) {
+        let Some(stored) = state.destination(&id.name) else {
+            return;
+        };
+        if retains {
+            retain_hidden(spec, &stored.config);
+        }
+        if let Ok(config) = notifications::validate(spec.clone(), Some(&stored.config)) {
+            spec.authorization = config.authorization.map(|secret| secret.0);
+        }
+    }
+}
+
+fn unless_default(severity: api::Severity) -> Option<api::Severity> {
+    Some(severity).filter(|severity| *severity != api::Severity::Info)
+}
 
 fn to_api(
     state: &ClusterState,
@@ -134,25 +214,11 @@ pub async fn list(
     params(("name" = String, Path, example = "on-call"), common::Read),
     responses((status = 200, body = api::Destination)),
 )]
-pub async fn show(
-    caller: ApiCaller,
-    Path(name): Path<String>,
-    read: ResourceRead,
-) -> Result<Response, ApiError> {
-    let resource = ResourceKey::Destination(name.clone());
-    let view = read.view(&resource).await?;
-    let destination = find(&view.state, &name)?;
-    if !may_read_as(&caller, Permission::Read, destination) {
-        return Err(CommandError::NoSuchDestination(name).into());
-    }
-    Ok(read.respond(
-        &view,
-        &resource,
-        to_api(&view.state, &caller, &name, destination),
-    ))
+pub async fn show(read: KindRead) -> Result<Response, ApiError> {
+    read.show::<DestinationKind>().await
 }
 
-/// The key and the authorization are retained in any case, by [`notifications::destination_command`].
+/// The key and the authorization are retained without `retain` too.
 fn retain_hidden(request: &mut api::DestinationRequest, stored: &DestinationConfig) {
     request.ca_pem = request.ca_pem.take().or_else(|| stored.ca_pem.clone());
     let format = request.format.as_deref().unwrap_or("json");
@@ -172,45 +238,19 @@ fn retain_hidden(request: &mut api::DestinationRequest, stored: &DestinationConf
     request_body(content = api::DestinationRequest),
     responses((status = 200, body = api::StoredDestination)),
 )]
-pub async fn set(
-    Path(name): Path<String>,
-    Query(query): Query<RetainQuery>,
-    write: WriteRequest,
-    body: Bytes,
-) -> Result<Response, ApiError> {
-    if !is_label_key(&name) {
-        return Err(bad_destination(
-            "a destination's name has 1 to 63 letters, digits, dots, hyphens or underscores",
-        ));
+pub async fn set(write: KindWrite, body: Bytes) -> Result<Response, ApiError> {
+    let stored = write.store::<DestinationKind>(&body).await?;
+    let name = stored.resource.name().unwrap_or_default();
+    let key_in = |state: &ClusterState| state.destination(name)?.config.key.clone();
+    let sent: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+    let mut signing_key = key_in(&stored.after.state);
+    if sent["key"].is_string() || signing_key == key_in(&stored.before.state) {
+        signing_key = None;
     }
-    let mut request: api::DestinationRequest =
-        parse_json_object(&body, "{\"url\", \"format\"?, \"fleets\"?, \"severity\"?}")?;
-    let has_key = request.key.is_some();
-    let before = write.view().await?;
-    let previous = before.state.destination(&name).map(|it| &it.config);
-    if query.retain
-        && let Some(stored) = previous
-    {
-        retain_hidden(&mut request, stored);
-    }
-    let previous_key = previous.and_then(|it| it.key.clone());
-    let command = notifications::destination_command(&before.state, &name, request, previous)
-        .map_err(|error| bad_destination(error.to_string()))?;
-    let written = write
-        .set(ResourceKey::Destination(name.clone()), &body, command)
-        .await?;
-    let view = write.view().await?;
-    let stored = find(&view.state, &name)?;
-    let signing_key = stored
-        .config
-        .key
-        .as_ref()
-        .filter(|_| !has_key && stored.config.key != previous_key);
-    let body = api::StoredDestination {
-        destination: to_api(&view.state, &write.caller, &name, stored),
-        signing_key: signing_key.map(|it| it.0.clone()),
-    };
-    Ok(written.json(body))
+    Ok(stored.respond(|destination| api::StoredDestination {
+        destination,
+        signing_key: signing_key.map(|key| key.0),
+    }))
 }
 
 /// Remove a destination
@@ -223,12 +263,8 @@ pub async fn set(
     params(("name" = String, Path, example = "on-call"), common::Update, common::ConfirmRemoval),
     responses((status = 204, description = "The destination is removed")),
 )]
-pub async fn remove(Path(name): Path<String>, write: WriteRequest) -> Result<Response, ApiError> {
-    let command = Command::Notification(Box::new(NotificationCommand::SetDestination {
-        name: name.clone(),
-        config: None,
-    }));
-    write.remove(ResourceKey::Destination(name), command).await
+pub async fn remove(write: KindWrite) -> Result<Response, ApiError> {
+    write.remove::<DestinationKind>().await
 }
 
 /// Send a test notification

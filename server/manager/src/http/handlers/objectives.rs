@@ -11,10 +11,7 @@ use axum::{
 };
 use krakend_alerting::preview_objective;
 use krakend_api as api;
-use krakend_domain::{
-    AlertingCommand, ClusterState, Command, FleetName, Objective, ResourceKey, WatchTopic,
-    is_label_key,
-};
+use krakend_domain::{ClusterState, Edit, FleetName, Objective, ResourceKey, WatchTopic};
 
 use super::teams::TeamFilter;
 use crate::{
@@ -22,13 +19,14 @@ use crate::{
     clock::{self, rfc3339},
     http::{
         ApiContext,
+        auth::caller::ApiCaller,
         body::parse_json_object,
+        kind::{FLEET, Kind, KindRead, KindWrite, NAME, ResourceId, ViewContext, WriteBack},
         openapi::common,
         page::IdCursorQuery,
-        path::{FleetItemPath, FleetPath},
+        path::FleetPath,
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
-        resource::{ResourceRead, WriteRequest, not_found},
         server::workers::run_blocking,
     },
     incidents::{
@@ -38,63 +36,82 @@ use crate::{
         },
         to_api_severity,
     },
-    propose::Precondition,
     publishing::require_fleet,
 };
+
+pub struct ObjectiveKind;
+
+impl Kind for ObjectiveKind {
+    type Spec = api::ObjectiveDefinition;
+    type View = api::Objective;
+
+    const PLACE: &'static [&'static str] = &["fleets", FLEET, "objectives", NAME];
+    const WRITE_BACK: Option<WriteBack<Self::View>> = Some(WriteBack {
+        marker: "name",
+        fixed: &["team"],
+        edits: |state, id, view| Ok(vec![Self::edit(state, id, view.definition)?]),
+    });
+    const HAS_SLOW_VIEW: bool = true;
+
+    fn key(id: ResourceId) -> ResourceKey {
+        ResourceKey::Objective(id.fleet, id.name)
+    }
+
+    fn stored(state: &ClusterState, id: &ResourceId) -> Option<Self::Spec> {
+        Some(to_api_definition(state.objective(&id.fleet, &id.name)?))
+    }
+
+    fn edit(_: &ClusterState, id: ResourceId, spec: Self::Spec) -> Result<Edit, ApiError> {
+        id.check_name("bad-objective")?;
+        Ok(Edit::Objective(id.fleet, id.name, parse(spec)?))
+    }
+
+    fn view(context: &ViewContext) -> Option<Self::View> {
+        let ViewContext { state, id, .. } = context;
+        let objective = state.objective(&id.fleet, &id.name)?;
+        Some(to_api(&context.api, state, &id.fleet, &id.name, objective))
+    }
+
+    /// A team's member changes only objectives of that team's endpoints, which page nobody else.
+    fn authorize(
+        caller: &mut ApiCaller,
+        state: &ClusterState,
+        edit: &Edit,
+    ) -> Result<(), ApiError> {
+        if !caller.is_team_member() {
+            return Ok(());
+        }
+        let ResourceId { fleet, name } = &ResourceId::of(&edit.resource());
+        let new = match edit {
+            Edit::Objective(_, _, objective) => Some(objective),
+            _ => None,
+        };
+        let stored = state.objective(fleet, name).map(AsRef::as_ref);
+        for objective in stored.into_iter().chain(new) {
+            let team = owning_team(state, fleet, objective);
+            caller.narrow_to_owner(Some(fleet), team).map_err(|mut error| {
+            error.0.detail += ". A team's objective lists only endpoints under its prefixes, and has no other `team` label";
+            error
+        })?;
+        }
+        if let Some(new) = new
+            && let Some(label) = label_that_pages_others(state, fleet, name, new)
+        {
+            let detail = format!(
+                "a destination that is not the team's selects incidents by the label `{label}` of this objective: change that label, or ask an operator"
+            );
+            return Err(ApiError::new(StatusCode::FORBIDDEN, "outside-team", detail));
+        }
+        Ok(())
+    }
+}
 
 fn bad_objective(detail: impl Into<String>) -> ApiError {
     ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "bad-objective", detail)
 }
 
-fn parse_body(body: &[u8]) -> Result<Objective, ApiError> {
-    let definition = parse_json_object(
-        body,
-        "{\"target\", \"endpoints\"?, \"slower_than_ms\"?, \"labels\"?}",
-    )?;
+fn parse(definition: api::ObjectiveDefinition) -> Result<Objective, ApiError> {
     parse_objective(definition).map_err(|error| bad_objective(error.to_string()))
-}
-
-pub fn set_command(fleet: &FleetName, name: &str, objective: Option<Objective>) -> Command {
-    Command::Alerting(Box::new(AlertingCommand::SetObjective {
-        fleet: fleet.clone(),
-        name: name.into(),
-        objective,
-    }))
-}
-
-/// A team's member changes only objectives of that team's endpoints, which page nobody else.
-async fn confine_to_team(
-    write: &mut WriteRequest,
-    fleet: &FleetName,
-    name: &str,
-    new: Option<&Objective>,
-) -> Result<(), ApiError> {
-    if !write.caller.is_team_member() {
-        return Ok(());
-    }
-    let state = write.view().await?.state;
-    let stored = state.objective(fleet, name).map(AsRef::as_ref);
-    for objective in stored.into_iter().chain(new) {
-        let team = owning_team(&state, fleet, objective);
-        write.caller.narrow_to_owner(Some(fleet), team).map_err(|mut error| {
-            error.0.detail += ". A team's objective lists only endpoints under its prefixes, and has no other `team` label";
-            error
-        })?;
-    }
-    if let Some(new) = new
-        && let Some(label) = label_that_pages_others(&state, fleet, name, new)
-    {
-        let detail = format!(
-            "a destination that is not the team's selects incidents by the label `{label}` of this objective: change that label, or ask an operator"
-        );
-        return Err(ApiError::new(StatusCode::FORBIDDEN, "outside-team", detail));
-    }
-    let resource = ResourceKey::Objective(fleet.clone(), name.into());
-    write.based_on = Some(Precondition {
-        revision: state.revision(&resource),
-        resource,
-    });
-    Ok(())
 }
 
 fn unmatched(
@@ -107,6 +124,25 @@ fn unmatched(
     let outline = serving
         .and_then(|version| health::with_endpoints(&api.alarms, fleet, |cache| cache.get(version)));
     unmatched_patterns(objective, outline.as_deref())
+}
+
+fn to_api(
+    api: &ApiContext,
+    state: &ClusterState,
+    fleet: &FleetName,
+    name: &str,
+    objective: &Objective,
+) -> api::Objective {
+    let team = objective.labels.get("team");
+    api::Objective {
+        name: name.into(),
+        team: team
+            .or_else(|| state.team_of_objective(fleet, objective))
+            .cloned(),
+        definition: to_api_definition(objective),
+        budget: to_api_budget(health::objective_budget(&api.alarms, state, fleet, name)),
+        unmatched: unmatched(api, state, fleet, objective),
+    }
 }
 
 /// Runs on the blocking pool, because the first budget after a change reads 30 days of statistics.
@@ -123,32 +159,11 @@ pub async fn describe(
         let selected = state
             .objectives(&fleet)
             .filter(|(name, _)| only.as_ref().is_none_or(|only| only.contains(name)));
-        let described = selected.map(|(name, objective)| api::Objective {
-            name: name.clone(),
-            team: objective
-                .labels
-                .get("team")
-                .or_else(|| state.team_of_objective(&fleet, objective))
-                .cloned(),
-            definition: to_api_definition(objective),
-            budget: to_api_budget(health::objective_budget(&api.alarms, &state, &fleet, name)),
-            unmatched: unmatched(&api, &state, &fleet, objective),
-        });
+        let described =
+            selected.map(|(name, objective)| to_api(&api, &state, &fleet, name, objective));
         described.collect()
     })
     .await
-}
-
-async fn describe_one(
-    api: &Arc<ApiContext>,
-    state: &ClusterState,
-    fleet: &FleetName,
-    name: &str,
-) -> Result<api::Objective, ApiError> {
-    let found = describe(api, state, fleet, Some(vec![name.into()]))
-        .await?
-        .pop();
-    found.ok_or_else(|| not_found(ResourceKey::Objective(fleet.clone(), name.into())))
 }
 
 /// List a fleet's objectives, with their remaining budgets
@@ -195,14 +210,8 @@ pub async fn list(
     params(common::Fleet, ("name" = String, Path, example = "checkout"), common::Read),
     responses((status = 200, body = api::Objective)),
 )]
-pub async fn show(
-    FleetItemPath(fleet, name): FleetItemPath,
-    read: ResourceRead,
-) -> Result<Response, ApiError> {
-    let resource = ResourceKey::Objective(fleet.clone(), name.clone());
-    let view = read.view(&resource).await?;
-    let body = describe_one(&read.api, &view.state, &fleet, &name).await?;
-    Ok(read.respond(&view, &resource, body))
+pub async fn show(read: KindRead) -> Result<Response, ApiError> {
+    read.show::<ObjectiveKind>().await
 }
 
 /// Add or replace an objective
@@ -216,23 +225,8 @@ pub async fn show(
     request_body(content = api::ObjectiveDefinition),
     responses((status = 200, body = api::Objective)),
 )]
-pub async fn set(
-    FleetItemPath(fleet, name): FleetItemPath,
-    mut write: WriteRequest,
-    body: Bytes,
-) -> Result<Response, ApiError> {
-    if !is_label_key(&name) {
-        return Err(bad_objective(
-            "an objective's name has 1 to 63 letters, digits, dots, hyphens or underscores",
-        ));
-    }
-    let objective = parse_body(&body)?;
-    confine_to_team(&mut write, &fleet, &name, Some(&objective)).await?;
-    let command = set_command(&fleet, &name, Some(objective));
-    let resource = ResourceKey::Objective(fleet.clone(), name.clone());
-    let written = write.set(resource, &body, command).await?;
-    let state = write.view().await?.state;
-    Ok(written.json(describe_one(&write.api, &state, &fleet, &name).await?))
+pub async fn set(write: KindWrite, body: Bytes) -> Result<Response, ApiError> {
+    write.set::<ObjectiveKind>(&body).await
 }
 
 /// Remove an objective
@@ -243,15 +237,8 @@ pub async fn set(
     params(common::Fleet, ("name" = String, Path, example = "checkout"), common::Update, common::ConfirmRemoval),
     responses((status = 204, description = "The objective is removed")),
 )]
-pub async fn remove(
-    FleetItemPath(fleet, name): FleetItemPath,
-    mut write: WriteRequest,
-) -> Result<Response, ApiError> {
-    confine_to_team(&mut write, &fleet, &name, None).await?;
-    let command = set_command(&fleet, &name, None);
-    write
-        .remove(ResourceKey::Objective(fleet, name), command)
-        .await
+pub async fn remove(write: KindWrite) -> Result<Response, ApiError> {
+    write.remove::<ObjectiveKind>().await
 }
 
 /// Preview when an objective would have paged in the last 24 hours
@@ -268,7 +255,10 @@ pub async fn preview(
     FleetPath(fleet): FleetPath,
     body: Bytes,
 ) -> Result<Json<api::ObjectivePreview>, ApiError> {
-    let objective = parse_body(&body)?;
+    let objective = parse(parse_json_object(
+        &body,
+        "an objective such as {\"target\": 99.9}",
+    )?)?;
     let state = api.group.stale().state;
     require_fleet(&state, &fleet)?;
     let preview = run_blocking(move || {

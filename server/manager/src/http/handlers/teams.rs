@@ -10,9 +10,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
-use krakend_domain::{
-    ClusterState, Command, FleetName, Owner, ResourceKey, Team, TeamCommand, WatchTopic,
-};
+use krakend_domain::{ClusterState, Edit, FleetName, Owner, ResourceKey, Team, WatchTopic};
 use krakend_redact::{placeholder, redact_configuration};
 use krakend_teams::{is_team_name, normalize_team};
 use serde::Deserialize;
@@ -23,19 +21,57 @@ use crate::{
     http::{
         ApiContext,
         auth::{caller::ApiCaller, guard::RevealsSecrets},
-        body::parse_json_object,
+        kind::{FLEET, Kind, KindRead, KindWrite, NAME, ResourceId, ViewContext, WriteBack},
         openapi::common,
         page::IdCursorQuery,
-        path::{FleetItemPath, FleetPath, parse_fleet_name},
+        path::{FleetPath, parse_fleet_name},
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
-        resource::{ResourceRead, WriteRequest},
         server::workers::run_blocking,
     },
     publishing::{ComposeError, FleetComposer, endpoints_base, require_fleet},
 };
 
 pub const TOPICS: [WatchTopic; 2] = [WatchTopic::Fleets, WatchTopic::Versions];
+
+pub struct TeamKind;
+
+impl Kind for TeamKind {
+    type Spec = api::TeamGrant;
+    type View = api::Team;
+
+    const PLACE: &'static [&'static str] = &["fleets", FLEET, "teams", NAME];
+    const WRITE_BACK: Option<WriteBack<Self::View>> = Some(WriteBack {
+        marker: "name",
+        fixed: &[],
+        edits: |state, id, view| Ok(vec![Self::edit(state, id, view.grant)?]),
+    });
+
+    fn key(id: ResourceId) -> ResourceKey {
+        ResourceKey::Team(id.fleet, id.name)
+    }
+
+    fn stored(state: &ClusterState, id: &ResourceId) -> Option<Self::Spec> {
+        Some(to_api_grant(state.team(&id.fleet, &id.name)?))
+    }
+
+    fn edit(state: &ClusterState, id: ResourceId, spec: Self::Spec) -> Result<Edit, ApiError> {
+        let team = parse_grant(state, &id, spec)?;
+        Ok(Edit::Team(id.fleet, id.name, Box::new(team)))
+    }
+
+    fn view(context: &ViewContext) -> Option<Self::View> {
+        let ViewContext { state, id, .. } = context;
+        let team = state.team(&id.fleet, &id.name)?;
+        Some(to_api_team(
+            state,
+            &context.caller,
+            &id.fleet,
+            &id.name,
+            team,
+        ))
+    }
+}
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
@@ -57,14 +93,12 @@ fn bad_team(detail: impl Into<String>) -> ApiError {
     ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "bad-team", detail)
 }
 
-/// Validates a grant, and returns the command that stores it.
-pub fn set_command(
+fn parse_grant(
     state: &ClusterState,
-    fleet: &FleetName,
-    name: &str,
+    id: &ResourceId,
     grant: api::TeamGrant,
-    by: &str,
-) -> Result<Command, ApiError> {
+) -> Result<Team, ApiError> {
+    let ResourceId { fleet, name } = id;
     if !is_team_name(name) {
         return Err(bad_team(
             "a team's name has 1 to 63 lower-case letters, digits or hyphens",
@@ -93,24 +127,10 @@ pub fn set_command(
         exempt: exempt.map_err(|error| bad_team(format!("exempt: {error}")))?,
         namespaces: grant.namespaces.into_iter().collect(),
     });
-    let command = TeamCommand::SetTeam {
-        name: name.into(),
-        team: Some(team.map_err(|error| bad_team(error.to_string()))?),
-        by: by.into(),
-    };
-    Ok(command.in_fleet(fleet))
+    team.map_err(|error| bad_team(error.to_string()))
 }
 
-pub fn removal_command(fleet: &FleetName, name: &str, by: &str) -> Command {
-    let command = TeamCommand::SetTeam {
-        name: name.into(),
-        team: None,
-        by: by.into(),
-    };
-    command.in_fleet(fleet)
-}
-
-pub fn to_api_grant(team: &Team) -> api::TeamGrant {
+fn to_api_grant(team: &Team) -> api::TeamGrant {
     let required = team.required.iter().map(|(namespace, options)| {
         (
             namespace.clone(),
@@ -193,21 +213,8 @@ pub async fn list(
     params(TeamPath, common::Read),
     responses((status = 200, body = api::Team)),
 )]
-pub async fn show(
-    FleetItemPath(fleet, name): FleetItemPath,
-    caller: ApiCaller,
-    read: ResourceRead,
-) -> Result<Response, ApiError> {
-    read.show(ResourceKey::Team(fleet.clone(), name.clone()), |state| {
-        Some(to_api_team(
-            state,
-            &caller,
-            &fleet,
-            &name,
-            state.team(&fleet, &name)?,
-        ))
-    })
-    .await
+pub async fn show(read: KindRead) -> Result<Response, ApiError> {
+    read.show::<TeamKind>().await
 }
 
 /// Add a team, or replace its grant
@@ -219,22 +226,10 @@ pub async fn show(
     operation_id = "set_team",
     params(TeamPath, common::Update, common::ConfirmRemoval),
     request_body(content = api::TeamGrant),
-    responses((status = 204, description = "The team is stored"), (status = 404)),
+    responses((status = 200, body = api::Team), (status = 404)),
 )]
-pub async fn set(
-    FleetItemPath(fleet, name): FleetItemPath,
-    write: WriteRequest,
-    body: Bytes,
-) -> Result<Response, ApiError> {
-    let shape =
-        "{\"prefixes\", \"hosts\", \"secrets\"?, \"required\"?, \"exempt\"?, \"namespaces\"?}";
-    let grant = parse_json_object(&body, shape)?;
-    let state = write.api.group.stale().state;
-    let command = set_command(&state, &fleet, &name, grant, &write.caller.name)?;
-    let resource = ResourceKey::Team(fleet, name);
-    write.review_removal(&resource, &command).await?;
-    let written = write.set(resource, &body, command).await?;
-    Ok(written.no_content())
+pub async fn set(write: KindWrite, body: Bytes) -> Result<Response, ApiError> {
+    write.set::<TeamKind>(&body).await
 }
 
 /// Remove a team
@@ -247,12 +242,8 @@ pub async fn set(
     params(TeamPath, common::Update, common::ConfirmRemoval),
     responses((status = 204, description = "The team is removed")),
 )]
-pub async fn remove(
-    FleetItemPath(fleet, name): FleetItemPath,
-    write: WriteRequest,
-) -> Result<Response, ApiError> {
-    let command = removal_command(&fleet, &name, &write.caller.name);
-    write.remove(ResourceKey::Team(fleet, name), command).await
+pub async fn remove(write: KindWrite) -> Result<Response, ApiError> {
+    write.remove::<TeamKind>().await
 }
 
 #[derive(Deserialize, IntoParams)]

@@ -69,7 +69,8 @@ pub fn apply(row: &Operation, operation: &mut Value, common: &Value, schemas: &V
         .flat_map(|(_, statuses)| *statuses)
         .copied()
         .collect();
-    let has_etag = implied_statuses.contains(&304);
+    let stores_resource = method == "put" && has("If-Match") && path != "/v1/license";
+    let has_etag = implied_statuses.contains(&304) || stores_resource;
     complete_responses(
         &mut operation["responses"],
         &implied_statuses,

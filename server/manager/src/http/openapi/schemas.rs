@@ -10,13 +10,15 @@ const TIMESTAMP_SUFFIXES: [&str; 7] =
 
 pub fn complete(schemas: &mut Value, paths: &Value) {
     let mut bodies = request_schemas(paths);
-    // The parts of an installation are only sent as such.
-    bodies.push("FleetDefinition".into());
+    // These are only sent, as parts of other bodies.
+    bodies.extend(["FleetDefinition".into(), "ImportedApiKey".into()]);
     let schemas = schemas.as_object_mut().expect("schemas");
     let all = schemas.clone();
     for (name, schema) in schemas.iter_mut() {
         flatten(schema, &all);
-        if !bodies.contains(name) {
+        if bodies.contains(name) {
+            bound_integers(schema);
+        } else {
             require_nullable_fields(schema);
         }
     }
@@ -28,6 +30,21 @@ pub fn complete(schemas: &mut Value, paths: &Value) {
     }]);
     schemas.insert("ProblemType".to_owned(), problem_type_schema());
     schemas.sort_keys();
+}
+
+/// Gives each integer field the largest value that its type holds, and that every JSON writer can write.
+fn bound_integers(schema: &mut Value) {
+    let fields = schema.get_mut("properties").and_then(Value::as_object_mut);
+    for (_, field) in fields.into_iter().flatten() {
+        let maximum = match field["format"].as_str() {
+            Some("int32") => u64::from(u32::MAX),
+            Some("int64") => (1 << 53) - 1,
+            _ => continue,
+        };
+        if field.get("maximum").is_none() {
+            field["maximum"] = json!(maximum);
+        }
+    }
 }
 
 /// The names of the schemas that are used as request bodies.

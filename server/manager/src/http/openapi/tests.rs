@@ -146,9 +146,11 @@ fn every_list_is_paginated_with_the_same_parameters() {
 }
 
 #[test]
-fn every_body_in_json_has_an_example() {
+fn every_body_in_json_has_an_example_that_fits_its_schema() {
     let document = document();
-    let mut found = 0;
+    let mut schemas = Vec::new();
+    let mut examples = Vec::new();
+    let mut ids = Vec::new();
     for (path, method, operation) in operations(&document) {
         let responses = operation["responses"].as_object().expect("answers");
         let successes = responses
@@ -165,11 +167,27 @@ fn every_body_in_json_has_an_example() {
                     json.get("example").is_some(),
                     "{method} {path}: {id} is not in openapi/examples.json"
                 );
-                found += 1;
+                schemas.push(json["schema"].clone());
+                examples.push(json["example"].clone());
+                ids.push(id);
             }
         }
     }
-    assert!(found > 50, "only {found} were found");
+    assert!(ids.len() > 50, "only {ids:?} were found");
+    let schema =
+        serde_json::json!({ "prefixItems": schemas, "components": document["components"] });
+    let validator = jsonschema::draft202012::new(&schema).expect("a schema");
+    let examples = Value::Array(examples);
+    let errors = validator.iter_errors(&examples).map(|error| {
+        let place = error.instance_path().to_string();
+        let index: usize = place
+            .split('/')
+            .nth(1)
+            .and_then(|index| index.parse().ok())
+            .expect("an index");
+        format!("{} at {place}: {error}", ids[index])
+    });
+    assert_eq!(Vec::from_iter(errors), [""; 0]);
 }
 
 #[test]

@@ -8,7 +8,7 @@ mod tests;
 
 use axum::http::{HeaderMap, StatusCode};
 use krakend_api::CONFIRM_REMOVAL_HEADER;
-use krakend_domain::{ClusterState, Command, LogEntry, ResourceKey};
+use krakend_domain::{ClusterState, Command, Edit, ResourceKey};
 
 use super::problem::ApiError;
 pub use consequences::consequences;
@@ -17,18 +17,21 @@ pub use references::{ensure_no_inherited_rights, ensure_unreferenced};
 /// A message names at most this many items of a list.
 const MAX_NAMED: usize = 10;
 
-/// Whether removing such a resource can lose something. The others are settings that a command
-/// switches off, and that another switches on again.
-pub fn is_guarded(resource: &ResourceKey) -> bool {
+/// Whether the edit can lose something. Other removals switch off a setting that can be switched on
+/// again.
+pub fn is_guarded(edit: &Edit) -> bool {
     matches!(
-        resource,
-        ResourceKey::Fleet(_)
-            | ResourceKey::Team(..)
-            | ResourceKey::Check(..)
-            | ResourceKey::Objective(..)
-            | ResourceKey::Destination(_)
-            | ResourceKey::SignInProvider(_)
-            | ResourceKey::SignInRule(_)
+        edit,
+        Edit::Team(..)
+            | Edit::Remove(
+                ResourceKey::Fleet(_)
+                    | ResourceKey::Team(..)
+                    | ResourceKey::Check(..)
+                    | ResourceKey::Objective(..)
+                    | ResourceKey::Destination(_)
+                    | ResourceKey::SignInProvider(_)
+                    | ResourceKey::SignInRule(_)
+            )
     )
 }
 
@@ -42,12 +45,7 @@ pub fn review(
     if before.revision(resource).is_none() {
         return Ok(Vec::new());
     }
-    let entry = LogEntry {
-        time_ms: before.meta().time_ms,
-        command,
-    };
-    let mut after = before.clone();
-    after.apply(u64::MAX / 2, &entry).result?;
+    let after = before.dry_run(command)?;
     ensure_unreferenced(before, &after, resource)?;
     Ok(consequences(before, &after, resource))
 }

@@ -21,7 +21,7 @@ use super::{
     middleware::{body_limit, deadline},
 };
 
-pub use parameters::reject_unknown_parameters;
+pub use parameters::reject_unknown_inputs;
 pub use table::OPERATIONS;
 #[cfg(test)]
 pub use table::OpenApiHandlers;

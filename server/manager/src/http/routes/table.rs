@@ -46,6 +46,7 @@ operations! {
         get "/v1/openapi.json" => openapi::document, Public in Group;
         get "/v1/status" => group::status, Read in Filtered;
         get "/v1/events" => events::events, Read in Filtered;
+        get "/v1/events/history" => events::list, Read in Filtered;
         get "/metrics" => metrics::metrics, Read in Metrics;
         get "/v1/discovery/prometheus" => discovery::prometheus, Read in Filtered;
     }
@@ -170,7 +171,7 @@ operations! {
         put "/v1/fleets/{fleet}/api-keys/{name}/roles" => api_keys::set_roles, Operate in Fleet;
         get "/v1/fleets/{fleet}/api-keys/{name}/usage" => usage::show, Read in Fleet;
         get "/v1/fleets/{fleet}/api-key-usage" => usage::export, Read in Fleet;
-        post "/v1/fleets/{fleet}/api-key-imports" => api_keys::import, Operate in Fleet;
+        post "/v1/fleets/{fleet}/api-key-imports" => api_keys::import, Operate in Fleet, LargeBody;
         get "/v1/fleets/{fleet}/revocations" => revocations::list, Inspect in Fleet;
         post "/v1/fleets/{fleet}/revocations" => revocations::add, Operate in Fleet;
         get "/v1/fleets/{fleet}/revocations/{revocation}" => revocations::show, Inspect in Fleet;

@@ -11,8 +11,8 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    AccessChange, AccessList, AccessRecord, CommandError, Digest, FleetName, MAX_ACCESS_BATCH,
-    Millis, NewApiKey, WatchTopic, api_key_digest,
+    AccessChange, AccessList, AccessRecord, CommandError, Digest, FleetName, Millis, NewApiKey,
+    WatchTopic, api_key_digest,
 };
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -273,9 +273,34 @@ pub async fn revoke(
     ))
 }
 
+fn parse_import(body: &[u8], now: Millis) -> Result<Vec<NewApiKey>, ApiError> {
+    const MAX_KEYS: usize = api::ApiKeyImportRequest::MAX_KEYS;
+    // The parser's message may quote a key.
+    let request: api::ApiKeyImportRequest = parse_json_object(body, "").map_err(|_| {
+        let shape = "the body must be {\"keys\": [{\"name\", \"key\" or \"sha256\", \"roles\"?, \"ttl_s\"?}]}";
+        ApiError::bad_request("malformed", shape)
+    })?;
+    if request.keys.len() > MAX_KEYS {
+        return Err(validation::bad_key(format!(
+            "import at most {MAX_KEYS} keys with one request"
+        )));
+    }
+    let keys = request.keys.iter().enumerate().map(|(index, key)| {
+        validation::imported_key(key, now).map_err(|mut error| {
+            error.0.detail = format!(
+                "key {}: {}; nothing was imported",
+                index + 1,
+                error.0.detail
+            );
+            error
+        })
+    });
+    keys.collect()
+}
+
 /// Import API keys
 ///
-/// Imports up to 1,000 keys, all or none. A key that the fleet has already is skipped, so a revoked one stays revoked.
+/// Imports up to 100,000 keys, all or none. A key that the fleet has already is skipped, so a revoked one stays revoked.
 #[utoipa::path(
     post,
     path = "/v1/fleets/{fleet}/api-key-imports",
@@ -289,24 +314,10 @@ pub async fn import(
     write: WriteRequest,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    // The parser's message may quote a key.
-    let request: api::ApiKeyImportRequest = parse_json_object(&body, "").map_err(|_| {
-        let shape = "the body must be {\"keys\": [{\"name\", \"key\" or \"sha256\", \"roles\"?, \"ttl_s\"?}]}";
-        ApiError::bad_request("malformed", shape)
-    })?;
-    if request.keys.len() > MAX_ACCESS_BATCH {
-        return Err(validation::bad_key(format!(
-            "import at most {MAX_ACCESS_BATCH} keys with one request"
-        )));
-    }
     let now = now_ms(&write.api);
-    let keys = request.keys.iter().enumerate().map(|(index, key)| {
-        validation::imported_key(key, now).map_err(|mut error| {
-            error.0.detail = format!("keys[{index}]: {}", error.0.detail);
-            error
-        })
-    });
-    let keys = keys.collect::<Result<Vec<_>, _>>()?;
+    let text = body.clone();
+    let keys = run_blocking(move || parse_import(&text, now)).await??;
+    let key_count = keys.len();
     let digests: BTreeSet<_> = keys.iter().map(|it| it.digest).collect();
     let known_through = write
         .api
@@ -324,7 +335,7 @@ pub async fn import(
     let ended = records().filter(|it| it.id <= known_through && !it.entry.is_active(now));
     let body = api::ApiKeyImportResult {
         imported: imported as u32,
-        skipped: (request.keys.len() - imported) as u32,
+        skipped: (key_count - imported) as u32,
         ended: ended
             .filter_map(|it| it.entry.key_name())
             .map(Into::into)

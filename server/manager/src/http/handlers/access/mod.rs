@@ -13,10 +13,7 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use crate::{
-    http::{
-        middleware::deadline::request_deadline, problem::ApiError, resource::WriteRequest,
-        write::CommittedWrite,
-    },
+    http::{problem::ApiError, resource::WriteRequest, write::CommittedWrite},
     nodes::access_command,
 };
 
@@ -75,17 +72,8 @@ impl WriteRequest {
     ) -> Result<(CommittedWrite, AccessList), ApiError> {
         let command = access_command(fleet, change, self.author());
         let fingerprint = [&request[..], &[fleet.as_str().as_bytes()]].concat();
-        let written = self.propose(&fingerprint, command).await?;
-        let mut applied = self.api.group.applied();
-        let deadline = request_deadline(&self.headers)?;
-        // Waiting for this manager's own state needs no quorum, so a change that is committed is not reported as failed.
-        let has_applied =
-            tokio::time::timeout_at(deadline.into(), applied.wait_for(|it| *it >= written.index));
-        let view = if has_applied.await.is_ok_and(|it| it.is_ok()) {
-            self.api.group.stale()
-        } else {
-            self.view().await?
-        };
+        let written = self.commit(&fingerprint, command).await?;
+        let view = self.view_after(&written).await?;
         Ok((written, view.state.access_list(fleet)))
     }
 }

@@ -2,7 +2,7 @@
 
 use axum::http::HeaderMap;
 use bytes::Bytes;
-use krakend_domain::{ClusterState, Command, FleetName, Millis, Submitter};
+use krakend_domain::{ClusterState, Command, FleetName, Millis, Precondition, Submitter};
 use krakend_gateway::KrakendCheckResult;
 use uuid::Uuid;
 
@@ -19,7 +19,7 @@ use crate::{
     },
     memory::GENERAL_QUEUE,
     nodes,
-    propose::{CommittedWrite, Precondition},
+    propose::CommittedWrite,
     publishing::{AdmissionContext, PublishContext, PublishError},
 };
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use axum::{
     body::Body,
-    extract::{Query, State},
+    extract::{Query, RawQuery, State},
     http::{HeaderMap, StatusCode, header},
     response::{IntoResponse, Response},
 };
@@ -34,7 +34,7 @@ const MAX_PAGE_SIZE: usize = 1_000;
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct EventsQuery {
-    /// Return a list, newest first, instead of a stream
+    /// Respond as `GET /v1/events/history` does
     #[serde(default)]
     history: bool,
     #[param(ignore)]
@@ -42,9 +42,6 @@ pub struct EventsQuery {
     /// With history: `next_cursor` of the page before
     #[param(pattern = r"^[0-9]{1,18}(\.[0-9]{1,9})?$")]
     cursor: Option<String>,
-    /// Only return events of these kinds, separated by commas
-    #[param(value_type = Option<Vec<api::EventKind>>, style = Form, explode = false, min_items = 1)]
-    kind: Option<String>,
     /// With history or `live=false`, only return events of this fleet. Otherwise, the fleet whose live statistics are streamed;
     /// defaults to `default`
     #[param(pattern = "^[a-z][a-z0-9-]{0,62}$")]
@@ -58,6 +55,79 @@ pub struct EventsQuery {
     after: Option<u64>,
 }
 
+/// A parameter that may be repeated, which [`Query`] cannot read.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct KindQuery {
+    /// Only return events of these kinds. Separate them by commas, or repeat the parameter
+    #[param(value_type = Option<Vec<api::EventKind>>, style = Form, explode = false, min_items = 1)]
+    kind: Option<String>,
+}
+
+impl KindQuery {
+    fn parse(RawQuery(query): RawQuery) -> Self {
+        let query = query.unwrap_or_default();
+        let pairs = form_urlencoded::parse(query.as_bytes());
+        let kinds = pairs
+            .filter(|(name, _)| name == "kind")
+            .map(|(_, kinds)| kinds.into_owned());
+        Self {
+            kind: kinds.reduce(|first, second| format!("{first},{second}")),
+        }
+    }
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct HistoryQuery {
+    #[param(ignore)]
+    limit: Option<usize>,
+    /// `next_cursor` of the page before
+    #[param(pattern = r"^[0-9]{1,18}(\.[0-9]{1,9})?$")]
+    cursor: Option<String>,
+    /// Only return events of this fleet
+    #[param(pattern = "^[a-z][a-z0-9-]{0,62}$")]
+    fleet: Option<String>,
+}
+
+/// List events, newest first
+///
+/// A `fleet` that does not exist and has no past events is rejected (`no-such-fleet`).
+#[utoipa::path(
+    get,
+    path = "/v1/events/history",
+    operation_id = "list_events",
+    params(HistoryQuery, KindQuery, common::Limit, common::Read),
+    responses((status = 200, body = api::EventList)),
+)]
+pub async fn list(
+    State(api): State<Arc<ApiContext>>,
+    caller: ApiCaller,
+    Query(query): Query<HistoryQuery>,
+    raw_query: RawQuery,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let fleet = visible_fleet(&caller, query.fleet.as_deref())?;
+    let kinds = KindQuery::parse(raw_query).kind;
+    let filter = EventFilter::parse(kinds.as_deref(), fleet.as_ref().map(FleetName::as_str))?
+        .for_caller(&caller);
+    let before = parse_cursor(query.cursor.as_deref())?;
+    let view = read_state(&api, &read, &[WatchTopic::Events]).await?;
+    require_known_fleet(&view.state, fleet.as_ref())?;
+    Ok(json_response(
+        &view,
+        history_page(&view.state, before, query.limit, &filter),
+    ))
+}
+
+fn visible_fleet(caller: &ApiCaller, name: Option<&str>) -> Result<Option<FleetName>, ApiError> {
+    let fleet = name.map(parse_fleet_name).transpose()?;
+    if fleet.is_some() {
+        caller.require_in_scope(fleet.as_ref())?;
+    }
+    Ok(fleet)
+}
+
 /// Stream events (Server-Sent Events), or list them with history=true
 ///
 /// With live statistics, a browser session also receives `ticket` messages. The newest ticket is valid for `POST /v1/session` on
@@ -67,7 +137,7 @@ pub struct EventsQuery {
     get,
     path = "/v1/events",
     operation_id = "get_events",
-    params(EventsQuery, common::Limit, common::LastEventId, common::Read),
+    params(EventsQuery, KindQuery, common::Limit, common::LastEventId, common::Read),
     responses(
         (
             status = 200, description = "The stream, or with `history=true` a list, newest first.",
@@ -84,24 +154,24 @@ pub async fn events(
     State(api): State<Arc<ApiContext>>,
     caller: ApiCaller,
     Query(query): Query<EventsQuery>,
+    raw_query: RawQuery,
     read: ReadOptions,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    let has_live = !query.history && query.live.unwrap_or(true);
-    let fleet = query.fleet.as_deref().map(parse_fleet_name);
-    let fleet = fleet.transpose()?;
-    if fleet.is_some() {
-        caller.require_in_scope(fleet.as_ref())?;
-    }
-    let fleet_filter = fleet.as_ref().filter(|_| !has_live).map(FleetName::as_str);
-    let filter = EventFilter::parse(query.kind.as_deref(), fleet_filter)?.for_caller(&caller);
-    let before = parse_cursor(&query)?;
     if query.history {
-        let view = read_state(&api, &read, &[WatchTopic::Events]).await?;
-        require_known_fleet(&view.state, fleet.as_ref())?;
-        let body = history_page(&view.state, before, query.limit, &filter);
-        return Ok(json_response(&view, body));
+        let query = HistoryQuery {
+            limit: query.limit,
+            cursor: query.cursor,
+            fleet: query.fleet,
+        };
+        return list(State(api), caller, Query(query), raw_query, read).await;
     }
+    let has_live = query.live.unwrap_or(true);
+    let fleet = visible_fleet(&caller, query.fleet.as_deref())?;
+    let fleet_filter = fleet.as_ref().filter(|_| !has_live).map(FleetName::as_str);
+    let kinds = KindQuery::parse(raw_query).kind;
+    let filter = EventFilter::parse(kinds.as_deref(), fleet_filter)?.for_caller(&caller);
+    parse_cursor(query.cursor.as_deref())?;
     if !has_live && require_known_fleet(&read::local_view(&api)?.state, fleet.as_ref()).is_err() {
         // The fleet may just have been created through another manager.
         require_known_fleet(&read_state(&api, &read, &[]).await?.state, fleet.as_ref())?;
@@ -159,8 +229,8 @@ fn require_known_fleet(state: &ClusterState, fleet: Option<&FleetName>) -> Resul
 
 /// Parses the cursor, which marks the end of the previous page. An invalid cursor is rejected even for the stream, which has no
 /// pages.
-fn parse_cursor(query: &EventsQuery) -> Result<(u64, u32), ApiError> {
-    let Some(cursor) = query.cursor.as_deref() else {
+fn parse_cursor(cursor: Option<&str>) -> Result<(u64, u32), ApiError> {
+    let Some(cursor) = cursor else {
         return Ok((u64::MAX, u32::MAX));
     };
     parse_event_id(cursor).ok_or_else(|| {

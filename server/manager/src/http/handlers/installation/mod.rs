@@ -1,8 +1,8 @@
 //! Handlers that describe the whole installation as one document, and apply such a document.
 
 mod dump;
+mod file_kinds;
 mod plan;
-mod removals;
 mod schema;
 mod secrets;
 
@@ -12,11 +12,11 @@ use axum::{
     Extension, Json,
     body::Bytes,
     extract::{Query, State},
-    http::HeaderMap,
+    http::{HeaderMap, StatusCode},
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
-use krakend_domain::WatchTopic;
+use krakend_domain::{AuditRecord, ClusterState, CommandError, EditBatch, WatchTopic};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -29,8 +29,9 @@ use crate::http::{
     problem::ApiError,
     read::{ReadOptions, freshness_headers, json_response, linearizable, read_state},
     removal,
+    resource::WriteRequest,
     server::workers::run_blocking,
-    write,
+    write::WriteError,
 };
 use plan::{Plan, PlanOptions};
 use secrets::SecretHandling;
@@ -41,6 +42,9 @@ const TOPICS: [WatchTopic; 3] = [
     WatchTopic::Tokens,
 ];
 
+/// A plan is made again if somebody has changed a resource meanwhile.
+const MAX_ATTEMPTS: u32 = 5;
+
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct PruneQuery {
@@ -48,6 +52,16 @@ pub struct PruneQuery {
     #[serde(default)]
     #[param(default = false)]
     prune: bool,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct ApplyQuery {
+    /// The `digest` of a diff. If the changes are others by now, nothing is changed
+    digest: Option<String>,
+    /// The reason for the changes, for the audit trail; at most 256 bytes
+    #[param(max_length = 256)]
+    message: Option<String>,
 }
 
 /// Get the installation as one document, with references in place of secrets
@@ -63,7 +77,10 @@ pub async fn dump(
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let view = read_state(&api, &read, &TOPICS).await?;
-    Ok(json_response(&view, dump::without_secrets(&view.state)))
+    Ok(json_response(
+        &view,
+        dump::without_secrets(dump::describe(&view.state)?),
+    ))
 }
 
 /// Get the installation as one document, with its secrets
@@ -79,7 +96,7 @@ pub async fn dump_with_secrets(
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let view = read_state(&api, &read, &TOPICS).await?;
-    let document = dump::to_document(&dump::describe(&view.state));
+    let document = dump::to_document(&dump::describe(&view.state)?);
     Ok((
         freshness_headers(&view),
         Extension(RevealsSecrets),
@@ -122,73 +139,92 @@ pub async fn diff(
     } else {
         SecretHandling::Ignore
     };
-    let plan = plan_request(&api, &caller, &headers, &body, query.prune, secrets).await?;
+    let options = PlanOptions {
+        prune: query.prune,
+        secrets,
+    };
+    let state = linearizable(&api, request_deadline(&headers)?).await?.state;
+    let plan = plan_document(state, body, options).await?;
     Ok(Json(plan.changes))
 }
 
 /// Make the installation match a document
 ///
-/// The whole document is validated first. Each change is then an audited write of its own. If one fails, the earlier ones stay, and
-/// the request can be repeated.
+/// All changes are made in one write, or none. Below feature level 15, the whole document is validated first, and each change is
+/// then a write of its own.
 #[utoipa::path(
     put,
     path = "/v1/installation",
     operation_id = "apply_installation",
-    params(PruneQuery, common::ConfirmRemoval, common::Timeout),
+    params(PruneQuery, ApplyQuery, common::ConfirmRemoval, common::Timeout),
     request_body(content = api::Installation),
     responses((status = 200, body = api::InstallationChanges), (status = 409)),
 )]
 pub async fn apply(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Query(query): Query<PruneQuery>,
-    mut headers: HeaderMap,
+    Query(PruneQuery { prune }): Query<PruneQuery>,
+    Query(query): Query<ApplyQuery>,
+    mut write: WriteRequest,
     body: Bytes,
 ) -> Result<Json<api::InstallationChanges>, ApiError> {
-    let plan = plan_request(
-        &api,
-        &caller,
-        &headers,
-        &body,
-        query.prune,
-        SecretHandling::Require,
-    )
-    .await?;
-    removal::ensure_confirmed(&headers, &plan.changes.consequences)?;
+    let message = query.message.unwrap_or_default();
+    if message.len() > AuditRecord::MAX_TEXT_BYTES {
+        let detail = format!(
+            "the message is longer than {} bytes",
+            AuditRecord::MAX_TEXT_BYTES
+        );
+        return Err(ApiError::bad_request("message-too-long", detail));
+    }
     // A repeated request plans only what is left to do, so it needs no key.
-    headers.remove("idempotency-key");
-    let total = plan.steps.len();
-    for (done, step) in plan.steps.into_iter().enumerate() {
-        let precondition = Some(step.precondition);
-        let written =
-            write::submit_if(&api, &caller, &headers, &[], precondition, step.command).await;
-        if let Err(error) = written {
-            let mut error = ApiError::from(error);
-            error.0.detail = format!(
-                "{} ({done} of {total} changes are made: apply again for the rest)",
-                error.0.detail
-            );
-            return Err(error);
+    write.headers.remove("idempotency-key");
+    let mut attempt = 1;
+    loop {
+        let view = write.view().await?;
+        let options = PlanOptions {
+            prune,
+            secrets: SecretHandling::Require,
+        };
+        let plan = plan_document(view.state.clone(), body.clone(), options).await?;
+        if plan.edits.is_empty() {
+            return Ok(Json(plan.changes));
+        }
+        if query
+            .digest
+            .as_ref()
+            .is_some_and(|digest| digest.trim() != plan.changes.digest)
+        {
+            let detail = "nothing was changed, because the changes are not those of the diff with this digest: the file, `prune` or the installation differs. Review a new diff";
+            return Err(ApiError::new(
+                StatusCode::CONFLICT,
+                "stale-resource",
+                detail,
+            ));
+        }
+        removal::ensure_confirmed(&write.headers, &plan.changes.consequences)?;
+        let batch = EditBatch {
+            preconditions: vec![plan.precondition],
+            edits: plan.edits,
+            by: write.author(),
+            message: message.clone(),
+        };
+        match write.commit_edits(&view, &[], batch).await {
+            Ok(_) => return Ok(Json(plan.changes)),
+            Err(WriteError::Rejected(CommandError::StaleResource(_))) if attempt < MAX_ATTEMPTS => {
+                attempt += 1
+            }
+            Err(error) => return Err(error.into()),
         }
     }
-    Ok(Json(plan.changes))
 }
 
-async fn plan_request(
-    api: &ApiContext,
-    caller: &ApiCaller,
-    headers: &HeaderMap,
-    body: &[u8],
-    prune: bool,
-    secrets: SecretHandling,
+async fn plan_document(
+    state: ClusterState,
+    body: Bytes,
+    options: PlanOptions,
 ) -> Result<Plan, ApiError> {
-    let desired = parse_json_object(body, "an installation, as `dump` prints it");
-    let desired = desired.map_err(|error| plan::invalid("the document", error.0.detail))?;
-    let state = linearizable(api, request_deadline(headers)?).await?.state;
-    let options = PlanOptions {
-        prune,
-        secrets,
-        by: caller.name.clone(),
+    let plan = move || {
+        let desired = parse_json_object(&body, "an installation, as `dump` prints it");
+        let desired = desired.map_err(|error| plan::invalid("the document", error.0.detail))?;
+        plan::plan(&state, desired, &options)
     };
-    run_blocking(move || plan::plan(&state, desired, &options)).await?
+    run_blocking(plan).await?
 }

@@ -20,6 +20,17 @@ pub fn installation_schema() -> Value {
         schema["$defs"]["RolloutPolicy"]["properties"][field]["type"] =
             json!(["string", "integer", "null"]);
     }
+    // Seconds may be written as a duration.
+    for (_, definition) in schema["$defs"].as_object_mut().into_iter().flatten() {
+        let fields = definition
+            .get_mut("properties")
+            .and_then(Value::as_object_mut);
+        for (name, field) in fields.into_iter().flatten() {
+            if name.ends_with("_s") {
+                field["type"] = json!(["string", "integer", "null"]);
+            }
+        }
+    }
     schema
 }
 

@@ -2,17 +2,63 @@
 
 use axum::{body::Bytes, http::StatusCode, response::Response};
 use krakend_api as api;
-use krakend_domain::{
-    ClusterState, Command, FleetName, PromotionCommand, PromotionRule, ResourceKey,
-};
+use krakend_domain::{ClusterState, Edit, FleetName, PromotionRule, ResourceKey};
 
 use crate::http::{
-    body::parse_json_object,
+    auth::caller::ApiCaller,
+    kind::{FLEET, Kind, KindRead, KindWrite, ResourceId, ViewContext},
     openapi::common,
-    path::{FleetPath, parse_fleet_name},
+    path::parse_fleet_name,
     problem::ApiError,
-    resource::{ResourceRead, WriteRequest},
 };
+
+pub struct PromotionRuleKind;
+
+impl Kind for PromotionRuleKind {
+    type Spec = api::PromotionRule;
+    type View = api::PromotionRule;
+
+    const PLACE: &'static [&'static str] = &["fleets", FLEET, "promotion"];
+
+    fn key(id: ResourceId) -> ResourceKey {
+        ResourceKey::PromotionRule(id.fleet)
+    }
+
+    fn stored(state: &ClusterState, id: &ResourceId) -> Option<Self::Spec> {
+        stored_rule(state, &id.fleet)
+    }
+
+    fn edit(_: &ClusterState, id: ResourceId, spec: Self::Spec) -> Result<Edit, ApiError> {
+        if spec.min_served_s > MAX_SERVED_S {
+            let detail = "a source cannot be required to serve for more than 30 days";
+            return Err(ApiError::new(
+                StatusCode::UNPROCESSABLE_ENTITY,
+                "bad-policy",
+                detail,
+            ));
+        }
+        let rule = PromotionRule {
+            from: parse_fleet_name(&spec.from)?,
+            min_served_ms: spec.min_served_s * 1_000,
+            accepts_specs: spec.accept_specs,
+        };
+        Ok(Edit::PromotionRule(id.fleet, rule))
+    }
+
+    fn view(context: &ViewContext) -> Option<Self::View> {
+        Self::stored(&context.state, &context.id)
+    }
+
+    /// The rule's refusals tell how the other fleet's sources have fared.
+    fn authorize(caller: &mut ApiCaller, _: &ClusterState, edit: &Edit) -> Result<(), ApiError> {
+        match edit {
+            Edit::PromotionRule(_, rule) => {
+                caller.with_all_grants().require_in_scope(Some(&rule.from))
+            }
+            _ => Ok(()),
+        }
+    }
+}
 
 const MAX_SERVED_S: u64 = 30 * 24 * 3_600;
 
@@ -25,27 +71,6 @@ pub fn stored_rule(state: &ClusterState, fleet: &FleetName) -> Option<api::Promo
     })
 }
 
-pub fn parse(rule: &api::PromotionRule) -> Result<PromotionRule, ApiError> {
-    if rule.min_served_s > MAX_SERVED_S {
-        let detail = "a source cannot be required to serve for more than 30 days";
-        return Err(ApiError::new(
-            StatusCode::UNPROCESSABLE_ENTITY,
-            "bad-policy",
-            detail,
-        ));
-    }
-    Ok(PromotionRule {
-        from: parse_fleet_name(&rule.from)?,
-        min_served_ms: rule.min_served_s * 1_000,
-        accepts_specs: rule.accept_specs,
-    })
-}
-
-pub fn set_command(fleet: &FleetName, rule: Option<PromotionRule>, by: &str) -> Command {
-    let by = by.into();
-    PromotionCommand::SetRule { rule, by }.in_fleet(fleet)
-}
-
 /// Get the fleet in which sources must have served first
 #[utoipa::path(
     get,
@@ -54,11 +79,8 @@ pub fn set_command(fleet: &FleetName, rule: Option<PromotionRule>, by: &str) -> 
     params(common::Fleet, common::Read),
     responses((status = 200, body = api::PromotionRule)),
 )]
-pub async fn show(FleetPath(fleet): FleetPath, read: ResourceRead) -> Result<Response, ApiError> {
-    read.show(ResourceKey::PromotionRule(fleet.clone()), |state| {
-        stored_rule(state, &fleet)
-    })
-    .await
+pub async fn show(read: KindRead) -> Result<Response, ApiError> {
+    read.show::<PromotionRuleKind>().await
 }
 
 /// Admit only sources that have served in another fleet
@@ -70,25 +92,10 @@ pub async fn show(FleetPath(fleet): FleetPath, read: ResourceRead) -> Result<Res
     operation_id = "set_promotion_rule",
     params(common::Fleet, common::Update),
     request_body(content = api::PromotionRule),
-    responses((status = 204, description = "The rule is stored")),
+    responses((status = 200, body = api::PromotionRule)),
 )]
-pub async fn set(
-    FleetPath(fleet): FleetPath,
-    write: WriteRequest,
-    body: Bytes,
-) -> Result<Response, ApiError> {
-    let shape = "{\"from\": fleet, \"min_served_s\"?, \"accept_specs\"?}";
-    let rule = parse(&parse_json_object(&body, shape)?)?;
-    // The rule's refusals tell how that fleet's sources have fared.
-    write
-        .caller
-        .with_all_grants()
-        .require_in_scope(Some(&rule.from))?;
-    let command = set_command(&fleet, Some(rule), &write.caller.name);
-    let written = write
-        .set(ResourceKey::PromotionRule(fleet), &body, command)
-        .await?;
-    Ok(written.no_content())
+pub async fn set(write: KindWrite, body: Bytes) -> Result<Response, ApiError> {
+    write.set::<PromotionRuleKind>(&body).await
 }
 
 /// Admit sources that have not served in another fleet
@@ -99,12 +106,6 @@ pub async fn set(
     params(common::Fleet, common::Update),
     responses((status = 204, description = "The fleet has no such rule")),
 )]
-pub async fn remove(
-    FleetPath(fleet): FleetPath,
-    write: WriteRequest,
-) -> Result<Response, ApiError> {
-    let command = set_command(&fleet, None, &write.caller.name);
-    write
-        .remove(ResourceKey::PromotionRule(fleet), command)
-        .await
+pub async fn remove(write: KindWrite) -> Result<Response, ApiError> {
+    write.remove::<PromotionRuleKind>().await
 }

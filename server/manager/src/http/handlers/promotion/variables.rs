@@ -5,16 +5,53 @@ use std::collections::BTreeMap;
 use axum::{body::Bytes, http::StatusCode, response::Response};
 use krakend_api as api;
 use krakend_bundle::{is_reserved_variable, is_secret_value, is_valid_name};
-use krakend_domain::{Command, FleetName, FleetVariables, PromotionCommand, ResourceKey};
+use krakend_domain::{ClusterState, Edit, FleetVariables, ResourceKey};
 use krakend_redact::without_secrets;
+use serde_json::{Value, json};
 
 use crate::http::{
-    body::parse_json_object,
+    kind::{FLEET, Kind, KindRead, KindWrite, ResourceId, ViewContext},
     openapi::common,
-    path::FleetPath,
     problem::ApiError,
-    resource::{ResourceRead, WriteRequest},
 };
+
+pub struct VariablesKind;
+
+impl Kind for VariablesKind {
+    type Spec = api::FleetVariables;
+    type View = api::FleetVariables;
+
+    const PLACE: &'static [&'static str] = &["fleets", FLEET, "variables"];
+
+    fn key(id: ResourceId) -> ResourceKey {
+        ResourceKey::Variables(id.fleet)
+    }
+
+    fn stored(state: &ClusterState, id: &ResourceId) -> Option<Self::Spec> {
+        let variables = state.fleet_variables(&id.fleet).clone();
+        if variables.is_empty() {
+            return None;
+        }
+        Some(api::FleetVariables { variables })
+    }
+
+    fn edit(_: &ClusterState, id: ResourceId, spec: Self::Spec) -> Result<Edit, ApiError> {
+        Ok(Edit::Variables(id.fleet, parse(spec.variables)?))
+    }
+
+    fn view(context: &ViewContext) -> Option<Self::View> {
+        let variables = context.state.fleet_variables(&context.id.fleet).clone();
+        Some(api::FleetVariables { variables })
+    }
+
+    fn spec_of_entry(entry: &Value) -> Value {
+        json!({ "variables": entry })
+    }
+
+    fn entry_of_spec(mut spec: Value) -> Value {
+        spec["variables"].take()
+    }
+}
 
 const MAX_VARIABLES: usize = 1_000;
 const MAX_NAME_BYTES: usize = 128;
@@ -56,18 +93,6 @@ pub fn parse(variables: BTreeMap<String, String>) -> Result<FleetVariables, ApiE
     Ok(FleetVariables(variables))
 }
 
-pub fn set_command(
-    fleet: &FleetName,
-    variables: BTreeMap<String, String>,
-    by: &str,
-) -> Result<Command, ApiError> {
-    let command = PromotionCommand::SetVariables {
-        variables: parse(variables)?,
-        by: by.into(),
-    };
-    Ok(command.in_fleet(fleet))
-}
-
 /// Get a fleet's variables
 #[utoipa::path(
     get,
@@ -76,12 +101,8 @@ pub fn set_command(
     params(common::Fleet, common::Read),
     responses((status = 200, body = api::FleetVariables)),
 )]
-pub async fn show(FleetPath(fleet): FleetPath, read: ResourceRead) -> Result<Response, ApiError> {
-    read.show(ResourceKey::Variables(fleet.clone()), |state| {
-        let variables = state.fleet_variables(&fleet).clone();
-        Some(api::FleetVariables { variables })
-    })
-    .await
+pub async fn show(read: KindRead) -> Result<Response, ApiError> {
+    read.show::<VariablesKind>().await
 }
 
 /// Replace a fleet's variables
@@ -94,20 +115,10 @@ pub async fn show(FleetPath(fleet): FleetPath, read: ResourceRead) -> Result<Res
     operation_id = "set_variables",
     params(common::Fleet, common::Update),
     request_body(content = api::FleetVariables),
-    responses((status = 204, description = "The variables are stored")),
+    responses((status = 200, body = api::FleetVariables)),
 )]
-pub async fn set(
-    FleetPath(fleet): FleetPath,
-    write: WriteRequest,
-    body: Bytes,
-) -> Result<Response, ApiError> {
-    let api::FleetVariables { variables } =
-        parse_json_object(&body, "{\"variables\": {name: text}}")?;
-    let command = set_command(&fleet, variables, &write.caller.name)?;
-    let written = write
-        .set(ResourceKey::Variables(fleet), &body, command)
-        .await?;
-    Ok(written.no_content())
+pub async fn set(write: KindWrite, body: Bytes) -> Result<Response, ApiError> {
+    write.set::<VariablesKind>(&body).await
 }
 
 #[cfg(test)]

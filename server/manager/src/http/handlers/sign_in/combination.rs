@@ -2,23 +2,66 @@
 
 use axum::{body::Bytes, response::Response};
 use krakend_api as api;
-use krakend_domain::{ClusterState, Command, IdentityCommand, ResourceKey};
+use krakend_domain::{ClusterState, Edit, ResourceKey, RuleCombination};
+use serde_json::{Value, json};
 
-use super::identity_command;
 use crate::{
     http::{
-        body::parse_json_object,
+        kind::{Kind, KindRead, KindWrite, ResourceId, ViewContext, WriteBack},
         openapi::common,
         problem::ApiError,
-        resource::{ResourceRead, WriteRequest},
-        server::workers::run_blocking,
         to_api::scoped_grant,
     },
     sign_in::{missing_grants, outranked_rules},
 };
 
-pub fn set_command(is_combined: bool) -> Command {
-    identity_command(IdentityCommand::CombineRules(is_combined))
+pub struct RuleCombinationKind;
+
+impl Kind for RuleCombinationKind {
+    type Spec = api::RuleCombinationRequest;
+    type View = api::RuleCombination;
+
+    const PLACE: &'static [&'static str] = &["combine_sign_in_rules"];
+    const WRITE_BACK: Option<WriteBack<Self::View>> = Some(WriteBack {
+        marker: "rules",
+        fixed: &[],
+        edits: |state, _, view| {
+            if view.combined == state.combines_rules() {
+                return Ok(Vec::new());
+            }
+            Ok(vec![Edit::RuleCombination(view.combined)])
+        },
+    });
+    const HAS_SLOW_VIEW: bool = true;
+
+    fn key(_: ResourceId) -> ResourceKey {
+        ResourceKey::RuleCombination
+    }
+
+    fn stored(state: &ClusterState, _: &ResourceId) -> Option<Self::Spec> {
+        match state.rule_combination() {
+            RuleCombination::Chosen { is_combined } => Some(api::RuleCombinationRequest {
+                combined: is_combined,
+            }),
+            RuleCombination::Initial | RuleCombination::Upgraded => None,
+        }
+    }
+
+    fn edit(_: &ClusterState, _: ResourceId, spec: Self::Spec) -> Result<Edit, ApiError> {
+        Ok(Edit::RuleCombination(spec.combined))
+    }
+
+    fn view(context: &ViewContext) -> Option<Self::View> {
+        Some(describe(&context.state))
+    }
+
+    fn spec_of_entry(entry: &Value) -> Value {
+        json!({ "combined": entry })
+    }
+
+    fn entry_of_spec(mut spec: Value) -> Value {
+        spec["combined"].take()
+    }
 }
 
 fn describe(state: &ClusterState) -> api::RuleCombination {
@@ -51,12 +94,8 @@ fn describe(state: &ClusterState) -> api::RuleCombination {
     params(common::Read),
     responses((status = 200, body = api::RuleCombination), (status = 500)),
 )]
-pub async fn show(read: ResourceRead) -> Result<Response, ApiError> {
-    let resource = ResourceKey::RuleCombination;
-    let view = read.view(&resource).await?;
-    let state = view.state.clone();
-    let body = run_blocking(move || describe(&state)).await?;
-    Ok(read.respond(&view, &resource, body))
+pub async fn show(read: KindRead) -> Result<Response, ApiError> {
+    read.show::<RuleCombinationKind>().await
 }
 
 /// Set whether the rights of sign-in rules add up
@@ -68,16 +107,8 @@ pub async fn show(read: ResourceRead) -> Result<Response, ApiError> {
     operation_id = "set_rule_combination",
     params(common::Update),
     request_body(content = api::RuleCombinationRequest),
-    responses((status = 204, description = "The setting is stored")),
+    responses((status = 200, body = api::RuleCombination)),
 )]
-pub async fn set(write: WriteRequest, body: Bytes) -> Result<Response, ApiError> {
-    let request: api::RuleCombinationRequest = parse_json_object(&body, "{\"combined\"}")?;
-    let written = write
-        .set(
-            ResourceKey::RuleCombination,
-            &body,
-            set_command(request.combined),
-        )
-        .await?;
-    Ok(written.no_content())
+pub async fn set(write: KindWrite, body: Bytes) -> Result<Response, ApiError> {
+    write.set::<RuleCombinationKind>(&body).await
 }

@@ -4,27 +4,99 @@ use std::sync::Arc;
 
 use axum::{
     body::Bytes,
-    extract::{Path, Query, State},
+    extract::{Query, State},
+    http::StatusCode,
     response::Response,
 };
 use krakend_api as api;
-use krakend_domain::{Command, IdentityCommand, ResourceKey, SignInProvider, WatchTopic};
+use krakend_domain::{ClusterState, Edit, ResourceKey, SignInProvider, WatchTopic};
 
-use super::{check_name, identity_command};
+use super::check_name;
 use crate::{
     http::{
         ApiContext,
-        body::parse_json_object,
+        kind::{Kind, KindRead, KindWrite, NAME, ResourceId, ViewContext, WriteBack},
         openapi::common,
         page::IdCursorQuery,
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
-        resource::{ResourceRead, WriteRequest},
     },
     sign_in::validate_provider,
 };
 
-pub fn to_api_provider(name: &str, provider: &SignInProvider) -> api::SignInProvider {
+pub struct ProviderKind;
+
+impl Kind for ProviderKind {
+    type Spec = api::SignInProviderRequest;
+    type View = api::SignInProvider;
+
+    const PLACE: &'static [&'static str] = &["sign_in_providers", NAME];
+    const WRITE_BACK: Option<WriteBack<Self::View>> = Some(WriteBack {
+        marker: "name",
+        fixed: &["has_client_secret"],
+        edits: |state, id, view| {
+            // Another issuer must not get this one's secret.
+            let stored = Self::stored(state, &id).filter(|stored| stored.issuer == view.issuer);
+            let secret = stored.and_then(|stored| stored.client_secret);
+            if view.has_client_secret && secret.is_none() {
+                let detail =
+                    "no secret is stored for this issuer: send a body with `client_secret`";
+                return Err(ApiError::new(
+                    StatusCode::UNPROCESSABLE_ENTITY,
+                    "bad-sign-in",
+                    detail,
+                ));
+            }
+            Ok(vec![Self::edit(state, id, to_spec(view, secret))?])
+        },
+    });
+
+    fn key(id: ResourceId) -> ResourceKey {
+        ResourceKey::SignInProvider(id.name)
+    }
+
+    fn stored(state: &ClusterState, id: &ResourceId) -> Option<Self::Spec> {
+        let provider = state.sign_in_provider(&id.name)?;
+        let secret = provider
+            .browser
+            .as_ref()
+            .and_then(|client| client.secret.clone());
+        Some(to_spec(
+            to_api_provider(&id.name, provider),
+            secret.map(|secret| secret.0),
+        ))
+    }
+
+    fn edit(_: &ClusterState, id: ResourceId, spec: Self::Spec) -> Result<Edit, ApiError> {
+        check_name(&id.name)?;
+        Ok(Edit::SignInProvider(
+            id.name,
+            Box::new(validate_provider(spec)?),
+        ))
+    }
+
+    fn view(context: &ViewContext) -> Option<Self::View> {
+        let ViewContext { state, id, .. } = context;
+        Some(to_api_provider(&id.name, state.sign_in_provider(&id.name)?))
+    }
+}
+
+fn to_spec(view: api::SignInProvider, client_secret: Option<String>) -> api::SignInProviderRequest {
+    api::SignInProviderRequest {
+        scopes: view.client_id.as_ref().map(|_| view.scopes),
+        issuer: view.issuer,
+        audience: view.audience,
+        client_id: view.client_id,
+        client_secret,
+        dashboard_urls: view.dashboard_urls,
+        name_claim: view.name_claim,
+        keys: view.keys,
+        ca_pem: view.ca_pem,
+        owner_claims: view.owner_claims,
+    }
+}
+
+fn to_api_provider(name: &str, provider: &SignInProvider) -> api::SignInProvider {
     let browser = provider.browser.as_ref();
     let (client_id, audience) = match browser {
         Some(_) => (Some(provider.audience.clone()), None),
@@ -91,11 +163,8 @@ pub async fn list(
     params(("name" = String, Path, example = "company", pattern = "^[A-Za-z0-9._-]{1,63}$"), common::Read),
     responses((status = 200, body = api::SignInProvider)),
 )]
-pub async fn show(Path(name): Path<String>, read: ResourceRead) -> Result<Response, ApiError> {
-    read.show(ResourceKey::SignInProvider(name.clone()), |state| {
-        Some(to_api_provider(&name, state.sign_in_provider(&name)?))
-    })
-    .await
+pub async fn show(read: KindRead) -> Result<Response, ApiError> {
+    read.show::<ProviderKind>().await
 }
 
 /// Add or replace a sign-in provider
@@ -107,22 +176,10 @@ pub async fn show(Path(name): Path<String>, read: ResourceRead) -> Result<Respon
     operation_id = "set_sign_in_provider",
     params(("name" = String, Path, example = "company", pattern = "^[A-Za-z0-9._-]{1,63}$"), common::Update),
     request_body(content = api::SignInProviderRequest),
-    responses((status = 204, description = "The provider is stored"), (status = 404)),
+    responses((status = 200, body = api::SignInProvider), (status = 404)),
 )]
-pub async fn set(
-    Path(name): Path<String>,
-    write: WriteRequest,
-    body: Bytes,
-) -> Result<Response, ApiError> {
-    check_name(&name)?;
-    let expected_shape =
-        "{\"issuer\", \"client_id\", \"dashboard_urls\", …} or {\"issuer\", \"audience\"}";
-    let provider = validate_provider(parse_json_object(&body, expected_shape)?)?;
-    let command = set_command(&name, Some(provider));
-    let written = write
-        .set(ResourceKey::SignInProvider(name), &body, command)
-        .await?;
-    Ok(written.no_content())
+pub async fn set(write: KindWrite, body: Bytes) -> Result<Response, ApiError> {
+    write.set::<ProviderKind>(&body).await
 }
 
 /// Remove a sign-in provider that has no rules
@@ -133,13 +190,6 @@ pub async fn set(
     params(("name" = String, Path, example = "company", pattern = "^[A-Za-z0-9._-]{1,63}$"), common::Update, common::ConfirmRemoval),
     responses((status = 204, description = "The provider is removed")),
 )]
-pub async fn remove(Path(name): Path<String>, write: WriteRequest) -> Result<Response, ApiError> {
-    let command = set_command(&name, None);
-    write
-        .remove(ResourceKey::SignInProvider(name), command)
-        .await
-}
-
-pub fn set_command(name: &str, provider: Option<SignInProvider>) -> Command {
-    identity_command(IdentityCommand::set_provider(name, provider))
+pub async fn remove(write: KindWrite) -> Result<Response, ApiError> {
+    write.remove::<ProviderKind>().await
 }

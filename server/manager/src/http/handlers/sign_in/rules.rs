@@ -4,26 +4,96 @@ use std::sync::Arc;
 
 use axum::{
     body::Bytes,
-    extract::{Path, Query, State},
+    extract::{Query, State},
     response::Response,
 };
 use krakend_api as api;
-use krakend_domain::{Command, GrantSet, IdentityCommand, ResourceKey, SignInRule, WatchTopic};
+use krakend_domain::{
+    ClusterState, Edit, GrantKind, GrantSet, ResourceKey, SignInRule, WatchTopic,
+};
 
-use super::{check_name, identity_command};
+use super::check_name;
 use crate::{
     http::{
         ApiContext,
-        body::parse_json_object,
+        kind::{Kind, KindRead, KindWrite, NAME, ResourceId, ViewContext, WriteBack},
         openapi::common,
         page::IdCursorQuery,
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
-        resource::{ResourceRead, WriteRequest, not_found},
+        resource::not_found,
         to_api,
     },
     sign_in::validate_rule,
 };
+
+pub struct RuleKind;
+
+impl Kind for RuleKind {
+    type Spec = api::SignInRuleRequest;
+    type View = api::SignInRule;
+
+    const PLACE: &'static [&'static str] = &["sign_in_rules", NAME];
+    const WRITE_BACK: Option<WriteBack<Self::View>> = Some(WriteBack {
+        marker: "name",
+        fixed: &["role", "grant"],
+        edits: |state, id, view| Ok(vec![Self::edit(state, id, to_spec(view))?]),
+    });
+
+    fn key(id: ResourceId) -> ResourceKey {
+        ResourceKey::SignInRule(id.name)
+    }
+
+    fn stored(state: &ClusterState, id: &ResourceId) -> Option<Self::Spec> {
+        let rule = state.sign_in_rule(&id.name)?;
+        let mut spec = to_spec(to_api_rule(&id.name, rule));
+        // Where the shorter form says the same, people write that.
+        if let Some(grant) = rule.released_grant() {
+            spec.grants.clear();
+            spec.grant = GrantKind::released_grant(grant.kind).map(to_api::grant);
+            if grant.kind.is_role() {
+                spec.role = Some(to_api::role(grant.kind.role()));
+            }
+        }
+        Some(spec)
+    }
+
+    fn edit(state: &ClusterState, id: ResourceId, spec: Self::Spec) -> Result<Edit, ApiError> {
+        check_name(&id.name)?;
+        let Some(provider) = state.sign_in_provider(&spec.provider) else {
+            return Err(not_found(ResourceKey::SignInProvider(spec.provider)));
+        };
+        Ok(Edit::SignInRule(
+            id.name,
+            Box::new(validate_rule(spec, provider)?),
+        ))
+    }
+
+    fn view(context: &ViewContext) -> Option<Self::View> {
+        let ViewContext { state, id, .. } = context;
+        Some(to_api_rule(&id.name, state.sign_in_rule(&id.name)?))
+    }
+}
+
+fn to_spec(view: api::SignInRule) -> api::SignInRuleRequest {
+    let claims = view
+        .claims
+        .into_iter()
+        .map(|(claim, values)| match values.as_slice() {
+            [value] => (claim, value.as_str().into()),
+            values => (claim, values.into()),
+        });
+    api::SignInRuleRequest {
+        provider: view.provider,
+        claims: claims.collect(),
+        role: None,
+        grant: None,
+        grants: view.grants,
+        team: view.team,
+        fleets: view.fleets,
+        ttl_s: view.ttl_s,
+    }
+}
 
 pub fn to_api_rule(name: &str, rule: &SignInRule) -> api::SignInRule {
     let highest = GrantSet::from_iter(rule.grants()).single_role();
@@ -78,11 +148,8 @@ pub async fn list(
     params(("name" = String, Path, example = "orders-team", pattern = "^[A-Za-z0-9._-]{1,63}$"), common::Read),
     responses((status = 200, body = api::SignInRule)),
 )]
-pub async fn show(Path(name): Path<String>, read: ResourceRead) -> Result<Response, ApiError> {
-    read.show(ResourceKey::SignInRule(name.clone()), |state| {
-        Some(to_api_rule(&name, state.sign_in_rule(&name)?))
-    })
-    .await
+pub async fn show(read: KindRead) -> Result<Response, ApiError> {
+    read.show::<RuleKind>().await
 }
 
 /// Add or replace a sign-in rule
@@ -94,25 +161,10 @@ pub async fn show(Path(name): Path<String>, read: ResourceRead) -> Result<Respon
     operation_id = "set_sign_in_rule",
     params(("name" = String, Path, example = "orders-team", pattern = "^[A-Za-z0-9._-]{1,63}$"), common::Update),
     request_body(content = api::SignInRuleRequest),
-    responses((status = 204, description = "The rule is stored"), (status = 404)),
+    responses((status = 200, body = api::SignInRule), (status = 404)),
 )]
-pub async fn set(
-    Path(name): Path<String>,
-    write: WriteRequest,
-    body: Bytes,
-) -> Result<Response, ApiError> {
-    check_name(&name)?;
-    let expected_shape = "{\"provider\", \"claims\", \"role\" or \"grant\" or \"grants\", \"team\"?, \"fleets\"?, \"ttl_s\"?}";
-    let request: api::SignInRuleRequest = parse_json_object(&body, expected_shape)?;
-    let state = write.view().await?.state;
-    let Some(provider) = state.sign_in_provider(&request.provider) else {
-        return Err(not_found(ResourceKey::SignInProvider(request.provider)));
-    };
-    let command = set_command(&name, Some(validate_rule(request, provider)?));
-    let written = write
-        .set(ResourceKey::SignInRule(name), &body, command)
-        .await?;
-    Ok(written.no_content())
+pub async fn set(write: KindWrite, body: Bytes) -> Result<Response, ApiError> {
+    write.set::<RuleKind>(&body).await
 }
 
 /// Remove a sign-in rule, and end its tokens
@@ -123,11 +175,6 @@ pub async fn set(
     params(("name" = String, Path, example = "orders-team", pattern = "^[A-Za-z0-9._-]{1,63}$"), common::Update, common::ConfirmRemoval),
     responses((status = 204, description = "The rule is removed")),
 )]
-pub async fn remove(Path(name): Path<String>, write: WriteRequest) -> Result<Response, ApiError> {
-    let command = set_command(&name, None);
-    write.remove(ResourceKey::SignInRule(name), command).await
-}
-
-pub fn set_command(name: &str, rule: Option<SignInRule>) -> Command {
-    identity_command(IdentityCommand::set_rule(name, rule))
+pub async fn remove(write: KindWrite) -> Result<Response, ApiError> {
+    write.remove::<RuleKind>().await
 }

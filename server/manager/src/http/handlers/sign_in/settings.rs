@@ -1,23 +1,55 @@
 //! Handlers for the group-wide settings of tokens. Their one value is fixed.
 
-use axum::{body::Bytes, response::Response};
+use axum::{body::Bytes, http::StatusCode, response::Response};
 use krakend_api as api;
-use krakend_domain::{AccessSettings, IdentityCommand, ResourceKey};
+use krakend_domain::{AccessSettings, ClusterState, Edit, ResourceKey};
 
-use super::identity_command;
 use crate::http::{
-    body::parse_json_object,
+    kind::{Kind, KindRead, KindWrite, ResourceId, ViewContext},
     openapi::common,
     problem::ApiError,
-    resource::{ResourceRead, WriteRequest},
 };
+
+pub struct AccessSettingsKind;
+
+impl Kind for AccessSettingsKind {
+    type Spec = api::AccessSettings;
+    type View = api::AccessSettings;
+
+    const PLACE: &'static [&'static str] = &[];
+
+    fn key(_: ResourceId) -> ResourceKey {
+        ResourceKey::AccessSettings
+    }
+
+    fn stored(_: &ClusterState, _: &ResourceId) -> Option<Self::Spec> {
+        Some(api::AccessSettings {
+            isolate_fleet_tokens: true,
+        })
+    }
+
+    fn edit(_: &ClusterState, _: ResourceId, spec: Self::Spec) -> Result<Edit, ApiError> {
+        validate(spec)?;
+        Ok(Edit::AccessSettings(AccessSettings {
+            isolates_fleet_tokens: true,
+        }))
+    }
+
+    fn view(context: &ViewContext) -> Option<Self::View> {
+        Self::stored(&context.state, &context.id)
+    }
+}
 
 pub fn validate(settings: api::AccessSettings) -> Result<(), ApiError> {
     if settings.isolate_fleet_tokens {
         return Ok(());
     }
     let detail = "`isolate_fleet_tokens` cannot be false: to let a token read all fleets, give it the grant viewer for all";
-    Err(ApiError::bad_request("bad-limits", detail))
+    Err(ApiError::new(
+        StatusCode::UNPROCESSABLE_ENTITY,
+        "bad-sign-in",
+        detail,
+    ))
 }
 
 /// Get the group-wide settings for tokens
@@ -28,13 +60,8 @@ pub fn validate(settings: api::AccessSettings) -> Result<(), ApiError> {
     params(common::Read),
     responses((status = 200, body = api::AccessSettings)),
 )]
-pub async fn show(read: ResourceRead) -> Result<Response, ApiError> {
-    read.show(ResourceKey::AccessSettings, |_| {
-        Some(api::AccessSettings {
-            isolate_fleet_tokens: true,
-        })
-    })
-    .await
+pub async fn show(read: KindRead) -> Result<Response, ApiError> {
+    read.show::<AccessSettingsKind>().await
 }
 
 /// Replace the group-wide settings for tokens
@@ -46,15 +73,8 @@ pub async fn show(read: ResourceRead) -> Result<Response, ApiError> {
     operation_id = "set_access_settings",
     params(common::Update),
     request_body(content = api::AccessSettings),
-    responses((status = 204, description = "The settings are stored")),
+    responses((status = 200, body = api::AccessSettings)),
 )]
-pub async fn set(write: WriteRequest, body: Bytes) -> Result<Response, ApiError> {
-    validate(parse_json_object(&body, "{\"isolate_fleet_tokens\"}")?)?;
-    let command = identity_command(IdentityCommand::SetAccessSettings(AccessSettings {
-        isolates_fleet_tokens: true,
-    }));
-    let written = write
-        .set(ResourceKey::AccessSettings, &body, command)
-        .await?;
-    Ok(written.no_content())
+pub async fn set(write: KindWrite, body: Bytes) -> Result<Response, ApiError> {
+    write.set::<AccessSettingsKind>(&body).await
 }

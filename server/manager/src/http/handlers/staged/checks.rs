@@ -1,22 +1,90 @@
 //! Handlers for a fleet's external checks. Only admins may set them, because the leader sends requests to whatever URL a check
 //! names.
 
-use axum::{body::Bytes, extract::Query, http::Uri, response::Response};
+use axum::{body::Bytes, http::Uri, response::Response};
 use krakend_api as api;
-use krakend_domain::{CheckKind, Command, ExternalCheck, ResourceKey, is_label_key};
+use krakend_domain::{CheckKind, ClusterState, Edit, ExternalCheck, ResourceKey};
 
 use super::options::bad_policy;
 use crate::{
     external_check,
     http::{
-        body::parse_json_object,
         handlers::retain::RetainQuery,
+        kind::{FLEET, Kind, KindRead, KindWrite, NAME, ResourceId, ViewContext, WriteBack},
         openapi::common,
-        path::FleetItemPath,
         problem::ApiError,
-        resource::{ResourceRead, WriteRequest},
     },
 };
+
+pub struct ExternalCheckKind;
+
+impl Kind for ExternalCheckKind {
+    type Spec = api::ExternalCheckRequest;
+    type View = api::ExternalCheck;
+
+    const PLACE: &'static [&'static str] = &["fleets", FLEET, "checks", NAME];
+    const WRITE_BACK: Option<WriteBack<Self::View>> = Some(WriteBack {
+        marker: "name",
+        fixed: &["kind", "url", "has_authorization", "headers"],
+        edits: |state, id, view| {
+            let spec = api::ExternalCheckRequest {
+                query: view.query,
+                min: view.min,
+                max: view.max,
+                reject_warnings: view.reject_warnings,
+                ..Self::stored(state, &id).unwrap_or_default()
+            };
+            Ok(vec![Self::edit(state, id, spec)?])
+        },
+    });
+
+    fn key(id: ResourceId) -> ResourceKey {
+        ResourceKey::Check(id.fleet, id.name)
+    }
+
+    fn stored(state: &ClusterState, id: &ResourceId) -> Option<Self::Spec> {
+        let check = state.fleet_judge(&id.fleet).checks.get(&id.name)?;
+        let headers = check.headers.iter();
+        let mut spec = api::ExternalCheckRequest {
+            authorization: check.authorization.as_ref().map(|secret| secret.0.clone()),
+            ca_pem: check.ca_pem.clone(),
+            headers: headers
+                .map(|(name, value)| (name.clone(), value.0.clone()))
+                .collect(),
+            reject_warnings: check.rejects_warnings,
+            ..api::ExternalCheckRequest::default()
+        };
+        match &check.kind {
+            CheckKind::Webhook => spec.webhook = Some(check.url.clone()),
+            CheckKind::Prometheus { query, min, max } => {
+                spec.prometheus = Some(check.url.clone());
+                spec.query = Some(query.clone());
+                spec.min = *min;
+                spec.max = *max;
+            }
+        }
+        Some(spec)
+    }
+
+    fn edit(_: &ClusterState, id: ResourceId, spec: Self::Spec) -> Result<Edit, ApiError> {
+        id.check_name("bad-policy")?;
+        let check =
+            external_check::validate(spec).map_err(|error| bad_policy(error.to_string()))?;
+        Ok(Edit::Check(id.fleet, id.name, Box::new(check)))
+    }
+
+    fn view(context: &ViewContext) -> Option<Self::View> {
+        let ViewContext { state, id, .. } = context;
+        let check = state.fleet_judge(&id.fleet).checks.get(&id.name)?;
+        Some(to_api_check(&id.name, check))
+    }
+
+    fn complete(state: &ClusterState, id: &ResourceId, spec: &mut Self::Spec, retains: bool) {
+        if retains && let Some(stored) = state.fleet_judge(&id.fleet).checks.get(&id.name) {
+            retain_hidden(spec, stored);
+        }
+    }
+}
 
 pub fn to_api_check(name: &str, check: &ExternalCheck) -> api::ExternalCheck {
     let origin = || {
@@ -73,37 +141,10 @@ fn retain_hidden(request: &mut api::ExternalCheckRequest, stored: &ExternalCheck
     operation_id = "set_external_check",
     params(common::Fleet, ("name" = String, Path, example = "payments"), RetainQuery, common::Update),
     request_body(content = api::ExternalCheckRequest),
-    responses((status = 204, description = "The check is stored")),
+    responses((status = 200, body = api::ExternalCheck)),
 )]
-pub async fn set(
-    FleetItemPath(fleet, name): FleetItemPath,
-    Query(query): Query<RetainQuery>,
-    write: WriteRequest,
-    body: Bytes,
-) -> Result<Response, ApiError> {
-    if !is_label_key(&name) {
-        let text = "a check's name has 1 to 63 letters, digits, dots, hyphens or underscores";
-        return Err(bad_policy(text));
-    }
-    let expected_shape = "{\"prometheus\", \"query\", \"min\"?, \"max\"?} or {\"webhook\"}";
-    let mut request = parse_json_object(&body, expected_shape)?;
-    if query.retain {
-        let state = write.view().await?.state;
-        if let Some(stored) = state.fleet_judge(&fleet).checks.get(&name) {
-            retain_hidden(&mut request, stored);
-        }
-    }
-    let check = external_check::validate(request).map_err(|error| bad_policy(error.to_string()))?;
-    let command = Command::SetExternalCheck {
-        fleet: fleet.clone(),
-        name: name.clone(),
-        check: Some(Box::new(check)),
-        by: write.author(),
-    };
-    let written = write
-        .set(ResourceKey::Check(fleet, name), &body, command)
-        .await?;
-    Ok(written.no_content())
+pub async fn set(write: KindWrite, body: Bytes) -> Result<Response, ApiError> {
+    write.set::<ExternalCheckKind>(&body).await
 }
 
 /// Remove an external check
@@ -114,17 +155,8 @@ pub async fn set(
     params(common::Fleet, ("name" = String, Path, example = "payments"), common::Update, common::ConfirmRemoval),
     responses((status = 204, description = "The check is removed, or did not exist")),
 )]
-pub async fn remove(
-    FleetItemPath(fleet, name): FleetItemPath,
-    write: WriteRequest,
-) -> Result<Response, ApiError> {
-    let command = Command::SetExternalCheck {
-        fleet: fleet.clone(),
-        name: name.clone(),
-        check: None,
-        by: write.author(),
-    };
-    write.remove(ResourceKey::Check(fleet, name), command).await
+pub async fn remove(write: KindWrite) -> Result<Response, ApiError> {
+    write.remove::<ExternalCheckKind>().await
 }
 
 /// Get an external check, without its secrets
@@ -135,15 +167,8 @@ pub async fn remove(
     params(common::Fleet, ("name" = String, Path, example = "payments"), common::Read),
     responses((status = 200, body = api::ExternalCheck)),
 )]
-pub async fn show(
-    FleetItemPath(fleet, name): FleetItemPath,
-    read: ResourceRead,
-) -> Result<Response, ApiError> {
-    read.show(ResourceKey::Check(fleet.clone(), name.clone()), |state| {
-        let check = state.fleet_judge(&fleet).checks.get(&name)?;
-        Some(to_api_check(&name, check))
-    })
-    .await
+pub async fn show(read: KindRead) -> Result<Response, ApiError> {
+    read.show::<ExternalCheckKind>().await
 }
 
 #[cfg(test)]

@@ -1,18 +1,15 @@
 //! The routes with which clients of release 0.4.0 require declarations, which every fleet does.
 
-use axum::{
-    body::Bytes,
-    http::StatusCode,
-    response::{IntoResponse, Response},
-};
+use axum::{body::Bytes, response::Response};
 use krakend_api as api;
-use krakend_domain::ResourceKey;
+use krakend_domain::{EditBatch, ResourceKey};
 
 use super::options::bad_policy;
 use crate::http::{
     body::parse_json_object,
     openapi::common,
     path::FleetPath,
+    precondition::{read_preconditions, resource_response},
     problem::ApiError,
     resource::{ResourceRead, WriteRequest},
 };
@@ -48,7 +45,7 @@ pub async fn show(FleetPath(fleet): FleetPath, read: ResourceRead) -> Result<Res
     operation_id = "set_declarations",
     params(common::Fleet, common::Update),
     request_body(content = api::DeclarationRule),
-    responses((status = 204, description = "The rule holds")),
+    responses((status = 200, body = api::DeclarationRule)),
 )]
 pub async fn set(
     FleetPath(fleet): FleetPath,
@@ -57,6 +54,15 @@ pub async fn set(
 ) -> Result<Response, ApiError> {
     let rule = parse_json_object(&body, "{\"required\": true}")?;
     check_rule(rule).map_err(bad_policy)?;
-    require_fleet(&write.view().await?.state, &fleet)?;
-    Ok(StatusCode::NO_CONTENT.into_response())
+    let view = write.view().await?;
+    require_fleet(&view.state, &fleet)?;
+    let resource = ResourceKey::Declarations(fleet);
+    let batch = EditBatch {
+        preconditions: read_preconditions(&write.api, &write.headers, &view.state, &resource)?,
+        ..EditBatch::default()
+    };
+    write
+        .commit_edits(&view, &[b"PUT declarations"], batch)
+        .await?;
+    Ok(resource_response(&write.api, &view, &resource, rule))
 }

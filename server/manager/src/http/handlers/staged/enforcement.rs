@@ -2,31 +2,44 @@
 
 use axum::{body::Bytes, response::Response};
 use krakend_api as api;
-use krakend_domain::{Command, FleetName, PolicyEnforcement, ResourceKey};
+use krakend_domain::{ClusterState, Edit, PolicyEnforcement, ResourceKey};
 
 use crate::http::{
-    body::parse_json_object,
+    kind::{FLEET, Kind, KindRead, KindWrite, ResourceId, ViewContext},
     openapi::common,
-    path::FleetPath,
     problem::ApiError,
-    resource::{ResourceRead, WriteRequest},
 };
 
-pub fn to_api_enforcement(enforcement: PolicyEnforcement) -> api::Enforcement {
-    api::Enforcement {
-        second_person: enforcement.needs_second_person,
-        allow_trials: enforcement.allows_trials,
-    }
-}
+pub struct EnforcementKind;
 
-pub fn set_command(fleet: &FleetName, enforcement: Option<api::Enforcement>, by: &str) -> Command {
-    Command::SetEnforcement {
-        fleet: fleet.clone(),
-        enforcement: enforcement.map(|enforcement| PolicyEnforcement {
-            needs_second_person: enforcement.second_person,
-            allows_trials: enforcement.allow_trials,
-        }),
-        by: by.into(),
+impl Kind for EnforcementKind {
+    type Spec = api::Enforcement;
+    type View = api::Enforcement;
+
+    const PLACE: &'static [&'static str] = &["fleets", FLEET, "enforcement"];
+
+    fn key(id: ResourceId) -> ResourceKey {
+        ResourceKey::Enforcement(id.fleet)
+    }
+
+    fn stored(state: &ClusterState, id: &ResourceId) -> Option<Self::Spec> {
+        let enforcement = state.enforcement(&id.fleet)?;
+        Some(api::Enforcement {
+            second_person: enforcement.needs_second_person,
+            allow_trials: enforcement.allows_trials,
+        })
+    }
+
+    fn edit(_: &ClusterState, id: ResourceId, spec: Self::Spec) -> Result<Edit, ApiError> {
+        let enforcement = PolicyEnforcement {
+            needs_second_person: spec.second_person,
+            allows_trials: spec.allow_trials,
+        };
+        Ok(Edit::Enforcement(id.fleet, enforcement))
+    }
+
+    fn view(context: &ViewContext) -> Option<Self::View> {
+        Self::stored(&context.state, &context.id)
     }
 }
 
@@ -38,11 +51,8 @@ pub fn set_command(fleet: &FleetName, enforcement: Option<api::Enforcement>, by:
     params(common::Fleet, common::Read),
     responses((status = 200, body = api::Enforcement)),
 )]
-pub async fn show(FleetPath(fleet): FleetPath, read: ResourceRead) -> Result<Response, ApiError> {
-    read.show(ResourceKey::Enforcement(fleet.clone()), |state| {
-        state.enforcement(&fleet).map(to_api_enforcement)
-    })
-    .await
+pub async fn show(read: KindRead) -> Result<Response, ApiError> {
+    read.show::<EnforcementKind>().await
 }
 
 /// Enforce a fleet's policy
@@ -55,19 +65,10 @@ pub async fn show(FleetPath(fleet): FleetPath, read: ResourceRead) -> Result<Res
     operation_id = "set_enforcement",
     params(common::Fleet, common::Update),
     request_body(content = api::Enforcement),
-    responses((status = 204, description = "The policy is enforced")),
+    responses((status = 200, body = api::Enforcement)),
 )]
-pub async fn set(
-    FleetPath(fleet): FleetPath,
-    write: WriteRequest,
-    body: Bytes,
-) -> Result<Response, ApiError> {
-    let enforcement = parse_json_object(&body, "{\"second_person\"?}")?;
-    let command = set_command(&fleet, Some(enforcement), &write.caller.name);
-    let written = write
-        .set(ResourceKey::Enforcement(fleet), &body, command)
-        .await?;
-    Ok(written.no_content())
+pub async fn set(write: KindWrite, body: Bytes) -> Result<Response, ApiError> {
+    write.set::<EnforcementKind>(&body).await
 }
 
 /// Stop enforcing a fleet's policy
@@ -78,10 +79,6 @@ pub async fn set(
     params(common::Fleet, common::Update),
     responses((status = 204, description = "The policy is not enforced")),
 )]
-pub async fn remove(
-    FleetPath(fleet): FleetPath,
-    write: WriteRequest,
-) -> Result<Response, ApiError> {
-    let command = set_command(&fleet, None, &write.caller.name);
-    write.remove(ResourceKey::Enforcement(fleet), command).await
+pub async fn remove(write: KindWrite) -> Result<Response, ApiError> {
+    write.remove::<EnforcementKind>().await
 }

@@ -5,19 +5,46 @@ use std::str::FromStr;
 use axum::{body::Bytes, response::Response};
 use krakend_api as api;
 use krakend_domain::{
-    Command, ExpectedFinding, JudgeOptions, JudgeSettings, PolicyError, ResourceKey,
+    ClusterState, Edit, ExpectedFinding, JudgeOptions, JudgeSettings, PolicyError, ResourceKey,
 };
 use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::options::bad_policy;
 use crate::http::{
-    body::parse_json_object,
+    kind::{FLEET, Kind, KindRead, KindWrite, ResourceId, ViewContext},
     openapi::common,
-    path::FleetPath,
     problem::ApiError,
-    resource::{ResourceRead, WriteRequest},
 };
+
+pub struct JudgeKind;
+
+impl Kind for JudgeKind {
+    type Spec = api::JudgeSettings;
+    type View = api::JudgeSettings;
+
+    const PLACE: &'static [&'static str] = &["fleets", FLEET, "judge"];
+
+    fn key(id: ResourceId) -> ResourceKey {
+        ResourceKey::Judge(id.fleet)
+    }
+
+    fn stored(state: &ClusterState, id: &ResourceId) -> Option<Self::Spec> {
+        let settings = &state.fleet_judge(&id.fleet).settings;
+        if *settings == JudgeSettings::default() {
+            return None;
+        }
+        Some(to_api_settings(settings))
+    }
+
+    fn edit(_: &ClusterState, id: ResourceId, spec: Self::Spec) -> Result<Edit, ApiError> {
+        Ok(Edit::Judge(id.fleet, parse_settings(&spec)?))
+    }
+
+    fn view(context: &ViewContext) -> Option<Self::View> {
+        Some(Self::stored(&context.state, &context.id).unwrap_or_default())
+    }
+}
 
 const PPM_PER_POINT: f64 = 10_000.0;
 
@@ -91,7 +118,7 @@ fn parse_each<T: FromStr<Err = PolicyError>>(
     parsed.map_err(|error| bad_policy(format!("{name}: {error}")))
 }
 
-pub fn parse_settings(params: &api::JudgeSettings) -> Result<JudgeSettings, ApiError> {
+fn parse_settings(params: &api::JudgeSettings) -> Result<JudgeSettings, ApiError> {
     // A negative number becomes `u32::MAX`, which the validation below rejects.
     let scaled = |value: Option<f64>, scale: f64| {
         value.map(|it| {
@@ -139,21 +166,10 @@ pub fn to_api_settings(settings: &JudgeSettings) -> api::JudgeSettings {
     operation_id = "set_judge",
     params(common::Fleet, common::Update),
     request_body(content = api::JudgeSettings),
-    responses((status = 204, description = "The settings are stored")),
+    responses((status = 200, body = api::JudgeSettings)),
 )]
-pub async fn set(
-    FleetPath(fleet): FleetPath,
-    write: WriteRequest,
-    body: Bytes,
-) -> Result<Response, ApiError> {
-    let settings = parse_json_object(&body, "settings such as {\"error_margin\": 0.5}")?;
-    let command = Command::SetJudgeSettings {
-        fleet: fleet.clone(),
-        settings: parse_settings(&settings)?,
-        by: write.author(),
-    };
-    let written = write.set(ResourceKey::Judge(fleet), &body, command).await?;
-    Ok(written.no_content())
+pub async fn set(write: KindWrite, body: Bytes) -> Result<Response, ApiError> {
+    write.set::<JudgeKind>(&body).await
 }
 
 /// Get the thresholds and exclusions of a fleet's judge
@@ -164,9 +180,6 @@ pub async fn set(
     params(common::Fleet, common::Read),
     responses((status = 200, body = api::JudgeSettings)),
 )]
-pub async fn show(FleetPath(fleet): FleetPath, read: ResourceRead) -> Result<Response, ApiError> {
-    read.show(ResourceKey::Judge(fleet.clone()), |state| {
-        Some(to_api_settings(&state.fleet_judge(&fleet).settings))
-    })
-    .await
+pub async fn show(read: KindRead) -> Result<Response, ApiError> {
+    read.show::<JudgeKind>().await
 }
