@@ -10,7 +10,7 @@ use jepsen_like_tests::wait::{PollResult, until};
 use serde_json::{Value, json};
 
 use crate::common;
-use crate::dashboard_versions::publish_as;
+use crate::dashboard_versions::{publish_as, publish_with_query};
 use crate::group::{ManagerGroup, TIMEOUT};
 use crate::page::{self, DashboardPage, screenshot_dir};
 use crate::pool::NodePool;
@@ -72,7 +72,9 @@ async fn the_first_node_joins(page: &DashboardPage<'_>, dir: &Path) -> Result<No
     let pool = NodePool::start(page.group, 2).await?;
     page.wait_for_match("[data-testid=first-steps] li", r"done.*\|.*Add endpoint")
         .await?;
-    page.browser.press_keys("\u{e00c}").await?;
+    // Escape does not close a dialog that shows a secret.
+    let close = "document.querySelector('dialog[open] .dialog-foot .primary').click()";
+    page.browser.run_script(close).await?;
     Ok(pool)
 }
 
@@ -210,7 +212,8 @@ async fn publishing_checks_and_warns(page: &DashboardPage<'_>, dir: &Path) -> Re
     page.click("discard").await?;
     page.click("confirm").await?;
     page.wait_for_editor_text("/users/").await?;
-    publish_as(page, &page.group.token, HANDWRITTEN.into()).await?;
+    let declaration = "?expect=lost-protection:GET%20/a";
+    publish_with_query(page, &page.group.token, HANDWRITTEN.into(), declaration).await?;
     page.open("/configuration/editor", "Configuration").await?;
     page.wait_for_text("origin", "v2 was published by a pipeline")
         .await?;
@@ -243,14 +246,18 @@ async fn publishing_checks_and_warns(page: &DashboardPage<'_>, dir: &Path) -> Re
 async fn several_nodes_are_drained(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
     page.open("/nodes", "Nodes").await?;
     page.wait_for_element("node-row").await?;
-    for (button, result, drained) in [
-        ("drain-chosen", "2 nodes drained", 2),
-        ("undrain-chosen", "2 nodes undrained", 0),
+    for (button, outcome, result, drained) in [
+        (
+            "drain-chosen",
+            "No node would be left",
+            "2 nodes drained",
+            2,
+        ),
+        ("undrain-chosen", "are drained", "2 nodes undrained", 0),
     ] {
         page.click("drain-nodes").await?;
         page.click("drain-all").await?;
-        page.wait_for_text("drain-outcome", "No node would be left")
-            .await?;
+        page.wait_for_text("drain-outcome", outcome).await?;
         if drained > 0 {
             page.screenshot_and_audit(dir, "drain-dialog").await?;
         }

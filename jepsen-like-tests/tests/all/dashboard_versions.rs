@@ -27,8 +27,17 @@ fn document(timeout: &str) -> String {
 
 /// Publishes on top of the newest version through the API, authenticated with `token`.
 pub async fn publish_as(page: &DashboardPage<'_>, token: &str, text: String) -> Result<u64> {
+    publish_with_query(page, token, text, "").await
+}
+
+pub async fn publish_with_query(
+    page: &DashboardPage<'_>,
+    token: &str,
+    text: String,
+    query: &str,
+) -> Result<u64> {
     let newest = page.api(&format!("{VERSIONS}?limit=1")).await?;
-    let request = HttpRequest::get(VERSIONS).with_body("POST", text.into());
+    let request = HttpRequest::get(format!("{VERSIONS}{query}")).with_body("POST", text.into());
     let request = match newest["versions"][0]["digest"].as_str() {
         Some(digest) => request.header("if-match", format!("\"{digest}\"")),
         None => request.header("if-none-match", "*"),
