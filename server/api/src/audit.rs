@@ -37,7 +37,7 @@ pub struct AuditRecord {
     /// The changes that went into service in `fleet` at this time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub served_changes: Vec<ServedChange>,
-    /// What the action `apply` has changed, as far as the caller may see it.
+    /// The edits of the action `apply`, as far as the caller may see them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub edits: Vec<AuditedEdit>,
 }

@@ -32,7 +32,7 @@ pub struct AuditRecord {
     pub teams: Vec<String>,
     /// The changes that went into service with this log entry.
     pub served: Vec<ServedChange>,
-    /// What the action `apply` has changed.
+    /// The edits of the action `apply`.
     #[serde(default, with = "crate::table::added_field")]
     pub edits: Vec<AuditedEdit>,
 }

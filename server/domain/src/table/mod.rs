@@ -17,7 +17,7 @@ pub(crate) use extensible::{Extensible, added_field};
 pub(crate) use fleet::FleetTable;
 pub(crate) use map::Table;
 
-/// What persisting needs of a storage.
+/// The interface through which a storage is persisted and loaded.
 pub(crate) trait Store {
     type Key;
 

@@ -33,7 +33,7 @@ pub trait Kind: 'static {
 
     fn key(id: ResourceId) -> ResourceKey;
 
-    /// What is set, with its secrets.
+    /// The stored spec, with its secrets.
     fn stored(state: &ClusterState, id: &ResourceId) -> Option<Self::Spec>;
 
     /// Validates a spec.
@@ -115,7 +115,7 @@ impl ResourceId {
     }
 }
 
-/// What a resource's view is made from.
+/// The inputs of a resource's view.
 pub struct ViewContext {
     pub api: Arc<ApiContext>,
     pub caller: ApiCaller,
